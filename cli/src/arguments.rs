@@ -371,7 +371,7 @@ impl Common {
 
     /// `HOST:PORT,...` of the cluster that the command talks to.
     pub(crate) fn bootstrap(&self) -> Result<String> {
-        Ok(match self.choose()? {
+        let list = match self.choose()? {
             Chosen::Address(bootstrap) => bootstrap,
             Chosen::Context(context) => context.bootstrap,
             Chosen::Unnamed => {
@@ -382,7 +382,8 @@ impl Common {
                 ));
                 BOOTSTRAP_DEFAULT.to_owned()
             }
-        })
+        };
+        Ok(::config::address::bootstrap_servers(&list).join(","))
     }
 
     /// Asks a person before something is deleted on a cluster that was not named, or whose context says `ask`.
@@ -415,9 +416,7 @@ impl Common {
 
     /// Like [`Self::client`], with other bootstrap addresses.
     pub(crate) async fn client_of(&self, bootstrap: &str) -> Result<Client> {
-        let mut client = Client::connect(bootstrap).await?;
-        client.wait_policy = self.wait_policy(&ProgressBar::hidden());
-        Ok(client)
+        Client::connect_with(bootstrap, self.wait_policy(&ProgressBar::hidden())).await
     }
 
     /// A wait policy that suspends the progress bar while it prints.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::LazyLock;
 
+use crate::address::{ConnectString, VoterAddress};
 use crate::keys;
 
 /// A key of a configuration.
@@ -189,15 +190,10 @@ impl Key {
                 }
                 None => Ok(()),
             },
-            Check::Connect => {
-                let servers = value.split_once('/').map_or(value, |(servers, _)| servers);
-                match elements(servers).find(|it| !is_address(it)) {
-                    Some(element) => {
-                        invalid(format!("'{element}' has no port (expected HOST:PORT)"))
-                    }
-                    None => Ok(()),
-                }
-            }
+            Check::Connect if !value.is_empty() => match ConnectString::parse(value) {
+                Ok(_) => Ok(()),
+                Err(error) => invalid(error.to_string()),
+            },
             _ => Ok(()),
         }
     }
@@ -433,6 +429,7 @@ fn are_throttled_replicas(value: &str) -> bool {
 fn is_endpoint(element: &str, separator: &str) -> bool {
     let address = match separator {
         "" => Some(element),
+        "@" => return VoterAddress::parse(element).is_some(),
         _ => element.split_once(separator).and_then(|(id, address)| {
             id.trim().parse::<i32>().is_ok_and(|id| id >= 0).then_some(address.trim())
         }),

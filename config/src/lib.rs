@@ -12,6 +12,7 @@
 //!
 //! Read `key`, `keys`, `settings`, `loader`, `server`, `topic`, `dynamic`, in this order.
 
+pub mod address;
 mod authorizer;
 pub mod client_properties;
 mod describe;
@@ -34,6 +35,7 @@ mod settings;
 mod source;
 mod suggestion;
 mod topic;
+mod variable;
 
 pub use authorizer::STANDARD_AUTHORIZER;
 pub use describe::Described;
@@ -50,7 +52,9 @@ pub use keys::SERVER as SERVER_SECTIONS;
 pub use listener_keys::{known_key, listener_key};
 pub use listeners::{Listener, Listeners, METRICS_LISTENER, SecurityProtocol, host_name};
 pub use loader::{LITERAL_VARIABLES, environment};
+pub use properties::{property_line, set_in_text};
 pub use server::{Role, Server};
 pub use settings::Settings;
 pub use source::Source;
 pub use topic::{CompressionType, Synonym, TimestampType, TopicSettings};
+pub use variable::Variable;

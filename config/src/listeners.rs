@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
+use crate::address::{self, VoterAddress, is_wildcard};
 use crate::key::{elements, parse_host_port};
 use crate::{ConfigError, ConfigErrors, Settings};
 
@@ -105,8 +106,7 @@ impl Listeners {
 impl Listener {
     /// Whether only this machine can reach it.
     pub fn is_loopback(&self) -> bool {
-        self.host == "localhost"
-            || self.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+        address::is_loopback(&self.host)
     }
 
     /// What to bind, in the order in which to try it. Every interface where no host is named, and IPv4
@@ -126,11 +126,7 @@ impl Listener {
     /// `host:port`, as messages name it.
     pub fn bind_address(&self) -> String {
         let host = if self.host.is_empty() { "0.0.0.0" } else { &self.host };
-        if host.contains(':') {
-            format!("[{host}]:{}", self.port)
-        } else {
-            format!("{host}:{}", self.port)
-        }
+        address::endpoint(host, self.port)
     }
 }
 
@@ -230,10 +226,14 @@ impl Reader<'_> {
             let is_controller = controllers.contains(&it.name);
             let security_protocol = self.security_protocol(&it.name, &protocols, is_controller);
             let told = advertised.iter().find(|told| told.name == it.name).unwrap_or(&it);
-            let advertised_host =
-                if told.host.is_empty() { host_name.to_string() } else { told.host.clone() };
-            let wildcard = advertised_host.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
-            if wildcard && !is_controller {
+            let names_no_host = told.host.is_empty() || (is_controller && is_wildcard(&told.host));
+            let (advertised_host, advertised_port) =
+                match self.own_voter().filter(|_| is_controller) {
+                    _ if !names_no_host => (told.host.clone(), told.port),
+                    Some(voter) => (voter.host, voter.port),
+                    None => (host_name.to_owned(), told.port),
+                };
+            if is_wildcard(&advertised_host) {
                 let key = match self.settings.is_set("advertised.listeners") {
                     true => "advertised.listeners",
                     false => "listeners",
@@ -249,7 +249,7 @@ impl Reader<'_> {
             }
             listeners.push(Listener {
                 advertised_host,
-                advertised_port: told.port,
+                advertised_port,
                 name: it.name,
                 host: it.host,
                 port: it.port,
@@ -257,6 +257,12 @@ impl Reader<'_> {
             });
         }
         listeners
+    }
+
+    /// This server's entry in `controller.quorum.voters`, at which the other voters reach it.
+    fn own_voter(&self) -> Option<VoterAddress> {
+        let id: i32 = self.settings.string("node.id")?.parse().ok()?;
+        self.settings.voters().into_iter().find(|it| it.id == id && !is_wildcard(&it.host))
     }
 
     fn security_protocol(
@@ -488,5 +494,24 @@ mod tests {
             ))
             .is_ok()
         );
+    }
+
+    #[test]
+    fn a_controller_without_a_host_advertises_its_voter_address() {
+        for (host, voters, expected) in [
+            ("0.0.0.0", "2@b:2,1@a:1", ("a", 1)),
+            ("[::]", "1@a:1", ("a", 1)),
+            ("", "1@a:1", ("a", 1)),
+            ("own", "1@a:1", ("own", 9093)),
+            ("0.0.0.0", "1@0.0.0.0:1", ("machine", 9093)),
+            ("0.0.0.0", "", ("machine", 9093)),
+        ] {
+            let text = format!(
+                "node.id=1\nlisteners=CONTROLLER://{host}:9093\ncontroller.quorum.voters={voters}"
+            );
+            let settings = Settings::from_text(&text, "test", &[]).unwrap();
+            let own = &Listeners::of_controller(&settings, "machine").unwrap().listeners[0];
+            assert_eq!((&*own.advertised_host, own.advertised_port), expected, "{text}");
+        }
     }
 }

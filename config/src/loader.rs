@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::listener_keys::{self, ListenerValue, known_key, listener_key};
 use crate::properties;
-use crate::{Key, Settings, Source, Usage, nearest, server_key, server_keys};
+use crate::{Key, Settings, Source, Usage, Variable, nearest, server_key, server_keys};
 
 /// Lists the variables, separated by commas, whose backslashes are ordinary characters.
 pub const LITERAL_VARIABLES: &str = "JANUS_LITERAL_VARIABLES";
@@ -116,13 +116,12 @@ impl Loader {
                 literal = value;
                 continue;
             }
-            let plain = variable.strip_prefix("KAFKA_").and_then(key_of_variable);
-            let prefixed = variable.strip_prefix("KAFKA_CFG_");
-            match (plain.clone().or(prefixed.and_then(key_of_variable)), prefixed) {
-                (Some(key), _) => found.push((plain.is_some(), variable, key, value)),
-                // Nobody else uses this prefix, so a key was meant.
-                (None, Some(rest)) => self.warn_of_variable(&variable, rest),
-                (None, None) => {}
+            match Variable::named(&variable) {
+                Variable::Key(key) => {
+                    found.push((!variable.starts_with("KAFKA_CFG_"), variable, key, value))
+                }
+                Variable::Misspelled(warning) => self.warn(&Origin::Environment(variable), warning),
+                Variable::OfImage | Variable::Unrelated => {}
             }
         }
         found.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
@@ -149,23 +148,21 @@ impl Loader {
         };
         let errors = self.errors.len();
         self.put(key, &value, Source::Environment, origin.clone());
-        if value.trim() == text.trim() {
+        let change = if value.trim() != text.trim() {
+            format!(
+                "a backslash starts an escape, as in server.properties, but Janus 0.2.0 kept it; {advice}"
+            )
+        } else if properties::is_quoted(text.trim()) {
+            format!(
+                "the value includes its quotes; remove them, or list the variable in {LITERAL_VARIABLES}"
+            )
+        } else {
             return;
-        }
-        let change = format!(
-            "a backslash starts an escape, as in server.properties, but Janus 0.2.0 kept it; {advice}"
-        );
+        };
         match self.errors.get_mut(errors) {
             Some(error) => error.suggestion = format!("{}; {change}", error.suggestion),
             None => self.warn(&origin, change),
         }
-    }
-
-    fn warn_of_variable(&mut self, variable: &str, rest: &str) {
-        let name = name_of_variable(rest);
-        let hint = nearest(&name, server_keys()).map(|key| format!("; did you mean {key}?"));
-        let warning = format!("unknown key '{name}'{}", hint.unwrap_or_default());
-        self.warn(&Origin::Environment(variable.to_owned()), warning);
     }
 
     pub(crate) fn put(&mut self, name: &str, value: &str, source: Source, origin: Origin) {
@@ -269,6 +266,10 @@ impl Loader {
         self.check_session();
         self.check_replicas();
         self.check_directories();
+        if let Some(warning) = self.settings.connect_string().and_then(|it| it.warning()) {
+            let origin = self.settings.origin("zookeeper.connect");
+            self.warn(&origin, format!("zookeeper.connect: {warning}"));
+        }
     }
 
     fn check_node_id(&mut self) {
@@ -395,11 +396,6 @@ fn read_text(path: &Path, file: &Arc<str>) -> Result<String, ConfigError> {
             error.line().map(|line| Origin::Line { file: file.clone(), line: line as usize });
         unreadable(line.unwrap_or(whole), reason, suggestion)
     })
-}
-
-fn key_of_variable(rest: &str) -> Option<String> {
-    let name = name_of_variable(rest);
-    (server_key(&name).is_some() || name.starts_with(listener_keys::PREFIX)).then_some(name)
 }
 
 /// The setting that a stray backslash has joined to the one before it. Options of a JAAS entry can look the same.

@@ -88,6 +88,29 @@ pub(crate) fn parse_value(text: &str) -> Result<String, String> {
     Ok(value)
 }
 
+/// The line, with its line break, that gives `key` exactly this value.
+pub fn property_line(key: &str, value: &str) -> String {
+    let value = value.replace('\\', r"\\").replace('\n', r"\n").replace('\r', r"\r");
+    format!("{key}={value}\n")
+}
+
+/// Sets a key in the text of a file, and leaves all other lines as they are.
+pub fn set_in_text(text: &str, key: &str, value: &str) -> String {
+    let starts = Vec::from_iter(parse(text).0.iter().filter(|it| it.key == key).map(|it| it.line));
+    let (mut edited, mut new_line) = (String::new(), Some(property_line(key, value)));
+    let mut is_continued = false;
+    for (number, line) in (1..).zip(text.lines()) {
+        if is_continued || starts.contains(&number) {
+            is_continued = ends_with_escape(line);
+            edited.extend(new_line.take());
+        } else {
+            edited.extend([line, "\n"]);
+        }
+    }
+    edited.extend(new_line);
+    edited
+}
+
 fn is_blank(character: char) -> bool {
     matches!(character, ' ' | '\t' | '\u{c}')
 }
@@ -118,12 +141,15 @@ fn property(line: usize, text: &str) -> Result<Property, String> {
 
 /// Finds the syntax of shell and YAML files in a value that still has its escapes.
 fn pitfall(value: &str) -> Option<&'static str> {
-    let is_quote = |it| matches!(it, '"' | '\'' | '“' | '”' | '‘' | '’');
     if value.contains(" #") || value.contains("\t#") || value.starts_with("# ") {
         return Some(COMMENT);
     }
-    let inner = value.trim_end().strip_prefix(is_quote)?;
-    inner.ends_with(is_quote).then_some(QUOTES)
+    is_quoted(value.trim_end()).then_some(QUOTES)
+}
+
+pub(crate) fn is_quoted(value: &str) -> bool {
+    let is_quote = |it| matches!(it, '"' | '\'' | '“' | '”' | '‘' | '’');
+    value.strip_prefix(is_quote).is_some_and(|inner| inner.ends_with(is_quote))
 }
 
 fn unescape(
@@ -238,5 +264,18 @@ mod tests {
             let (properties, errors) = parse(text);
             assert_eq!((properties.len(), errors[0].line), (0, 2), "{text:?}");
         }
+    }
+
+    #[test]
+    fn a_written_value_is_read_back_unchanged() {
+        for value in [r"RULE:^CN=(\w+)\.ops$/$1/", "one\r\nb=two", r"end\", r"\u12", "=é"] {
+            assert_eq!(pairs(&set_in_text("", "a", value)), [(1, "a".into(), value.into())]);
+        }
+    }
+
+    #[test]
+    fn an_edit_replaces_every_spelling_of_its_key() {
+        let text = "# a=0\na: 1,\\\n  2\nb=\\\n  a=1\na 1,2\n";
+        assert_eq!(set_in_text(text, "a", "3"), "# a=0\na=3\nb=\\\n  a=1\n");
     }
 }

@@ -9,7 +9,7 @@ use crate::{
 
 /// Variables, without `KAFKA_`, that the start scripts of Kafka's container images translate, and the
 /// keys to set instead.
-const IMAGE_VARIABLES: [(&str, &str); 12] = [
+pub(crate) const IMAGE_VARIABLES: [(&str, &str); 12] = [
     ("CERTIFICATE_PASSWORD", "ssl.keystore.password"),
     ("CLIENT_PASSWORDS", "sasl.jaas.config"),
     ("CLIENT_USERS", "sasl.jaas.config"),

@@ -120,14 +120,17 @@ impl Loader {
                 format!("keep {voters} for raft mode, or {zookeeper} for ZooKeeper mode");
             self.fail_at(zookeeper, reason, suggestion);
         }
-        let mut ids: Vec<String> = Vec::new();
-        for voter in self.settings.list(voters).into_iter().map(str::to_owned).collect::<Vec<_>>() {
-            let id = voter.split('@').next().unwrap_or_default().trim().to_owned();
-            if ids.contains(&id) {
+        let listed = self.settings.voters();
+        for (index, voter) in listed.iter().enumerate() {
+            let (id, endpoint, earlier) = (voter.id, voter.endpoint(), &listed[..index]);
+            if earlier.iter().any(|it| it.id == id) {
                 let reason = format!("{voters} lists controller ID {id} more than once");
                 self.fail_at(voters, reason, "use a unique ID for each controller");
+            } else if let Some(other) = earlier.iter().find(|it| it.endpoint() == endpoint) {
+                let reason =
+                    format!("{voters} lists {endpoint} for controllers {} and {id}", other.id);
+                self.fail_at(voters, reason, "use a unique address for each controller");
             }
-            ids.push(id);
         }
     }
 

@@ -62,6 +62,22 @@ fn a_variable_that_means_a_key_and_names_none_is_reported() {
 }
 
 #[test]
+fn misspelled_and_quoted_variables_get_a_warning() {
+    for (name, value, expected) in [
+        ("KAFKA_LOG_RETENTION_HOUR", "-1", "did you mean log.retention.hours?"),
+        ("KAFKA_MIN_IN_SYNC_REPLICAS", "2", "did you mean min.insync.replicas?"),
+        ("KAFKA_AUTO_CREATE_TOPICS_ENABLED", "false", "did you mean auto.create.topics.enable?"),
+        ("KAFKA_BROKER_RACK", "\"a\"", "includes its quotes"),
+    ] {
+        let warnings = load("node.id=1", &[], &[(name, value)]).warnings().concat();
+        assert!(warnings.contains(name) && warnings.contains(expected), "{warnings}");
+    }
+    for name in ["HOME", "OPTS", "VERSION", "CLUSTER_ID", "JMX_PORT", "BROKERS", "SERVICE_HOST"] {
+        assert_eq!(load("node.id=1", &[], &[(&format!("KAFKA_{name}"), "1")]).warnings(), [""; 0]);
+    }
+}
+
+#[test]
 fn a_variable_is_parsed_as_the_value_of_a_property() {
     for (text, value) in [
         (r"one \ two", "one  two"),

@@ -4,6 +4,7 @@
 //! The controller's logic is in the library `controller-core` (directory `core`), which depends on
 //! neither.
 
+pub mod advertised;
 pub mod raft;
 mod stores;
 pub mod zookeeper;

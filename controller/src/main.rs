@@ -19,7 +19,7 @@ use controller_core::driver::{Balance, Options};
 use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::switch::StoreMultiplexer;
-use janus_controller::{ControllerStores, Failure, positive, raft};
+use janus_controller::{ControllerStores, Failure, advertised, positive, raft};
 use metadata::features::{Build, Levels, TABLE};
 use metadata::{Controller, ControllerId, Defaults, Store, Uuid};
 use metadata_raft::Groups;
@@ -91,7 +91,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
     let me = Controller {
         id: settings.node_id(),
         incarnation: Uuid::new_v4(),
-        endpoint: endpoint(&listener.advertised_host, port),
+        endpoint: config::address::endpoint(&advertised::host(settings, listener), port),
         directory_id: directory.directory_id,
     };
     info!(
@@ -209,10 +209,6 @@ fn read_pinned_features(directory: &FormattedDirectory) -> Result<Levels, Failur
     let file = || directory.path.join(pinned_features::FILE).display().to_string();
     TABLE.check_pinned(&pinned).with_context(file).map_err(Failure::Configuration)?;
     Ok(pinned)
-}
-
-fn endpoint(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 fn milliseconds(settings: &Settings, key: &str) -> Duration {

@@ -4,20 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::anyhow;
 use async_trait::async_trait;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
+use config::Settings;
 use config::directory::{self, FormattedDirectory};
-use config::{Settings, parse_host_port};
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::QuorumMember;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     ClusterImage, Controller, ControllerId, MetadataStore, Mode, ModeRecord, Position, Uuid,
 };
-use metadata_raft::{OpenError, QuorumError, RaftConfig, RaftStore, Voter};
+use metadata_raft::{Addresses, OpenError, QuorumError, RaftConfig, RaftStore, Voter};
 use startup::Security;
 
 use crate::{Failure, positive};
@@ -61,17 +60,23 @@ pub fn configuration(
     let election_timeout_ms = positive(settings, "controller.quorum.election.timeout.ms");
     // Kafka's setting counts bytes. Convert it to entries, which are typically about 2 KiB.
     let snapshot_bytes = positive(settings, "metadata.log.max.record.bytes.between.snapshots");
+    let bootstrap_servers = settings.list("controller.quorum.bootstrap.servers");
     Ok(RaftConfig {
         node_id: me.id,
         cluster_id: directory.cluster_id.to_string(),
         group: Uuid::nil(),
         directory: directory.path.join("metadata"),
         directory_id: directory.directory_id,
-        initial_controllers: initial_controllers(settings).map_err(Failure::Configuration)?,
+        initial_controllers: initial_controllers(settings),
         election_timeout_ms,
         heartbeat_interval_ms: (election_timeout_ms / 4).max(1),
         snapshot_after_entries: (snapshot_bytes / 2048).max(100),
         generation: FIRST_GENERATION,
+        addresses: Addresses {
+            own: Some(me.endpoint.clone()),
+            voters: settings.voters().iter().map(|it| (it.id, it.endpoint())).collect(),
+            bootstrap_servers: bootstrap_servers.into_iter().map(str::to_owned).collect(),
+        },
         peer_address_map: addresses.clone(),
         secret: security.secret.clone(),
         tls: security.controllers.connector.clone(),
@@ -158,22 +163,8 @@ fn state(store: &RaftStore) -> QuorumState {
     }
 }
 
-/// Parses the initial voters from `controller.quorum.voters`, each as `id@host:port`.
-pub fn initial_controllers(settings: &Settings) -> anyhow::Result<Vec<Voter>> {
-    let parse = |text: &str| {
-        let (id, endpoint) = text.split_once('@')?;
-        parse_host_port(endpoint)?;
-        Some(Voter { id: id.parse().ok()?, endpoint: endpoint.to_owned(), directory_id: None })
-    };
-    let voters = settings.list("controller.quorum.voters");
-    voters
-        .into_iter()
-        .map(|text| {
-            parse(text).ok_or_else(|| {
-                anyhow!(
-                    "controller.quorum.voters: '{text}' is not ID@HOST:PORT, such as 101@h:9093"
-                )
-            })
-        })
-        .collect()
+/// The voters in `controller.quorum.voters`.
+pub fn initial_controllers(settings: &Settings) -> Vec<Voter> {
+    let voters = settings.voters().into_iter();
+    voters.map(|it| Voter { id: it.id, endpoint: it.endpoint(), directory_id: None }).collect()
 }

@@ -3,7 +3,7 @@
 //!
 //! The configuration names the store of a new cluster. After a mode switch the file takes
 //! precedence, so a server with an old configuration starts in the cluster's current mode. Only the
-//! ensemble's address can still be changed in the configuration, because its hosts may be replaced.
+//! addresses of the ensemble and the voters can still be changed there, because hosts may move.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -69,7 +69,7 @@ impl ControllerStores {
                 Ok(self.with_new_ensemble(hint_file))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let home = self.configured().map_err(Failure::Configuration)?;
+                let home = self.configured();
                 Ok(Hint { generation: FIRST_GENERATION, home, target: None, lost_before: 0 })
             }
             Err(error) => {
@@ -125,14 +125,14 @@ impl ControllerStores {
         self.settings.string("zookeeper.connect").filter(|it| !it.is_empty())
     }
 
-    fn configured(&self) -> anyhow::Result<Store> {
+    fn configured(&self) -> Store {
         if let Some(connect) = self.zookeeper_connect() {
-            return Ok(Store::ZooKeeper { connect: connect.to_owned() });
+            return Store::ZooKeeper { connect: connect.to_owned() };
         }
         let initial_voter = |voter: Voter| InitialVoter { id: voter.id, endpoint: voter.endpoint };
         let voters =
-            raft::initial_controllers(&self.settings)?.into_iter().map(initial_voter).collect();
-        Ok(Store::Raft { group: Uuid::nil(), voters })
+            raft::initial_controllers(&self.settings).into_iter().map(initial_voter).collect();
+        Store::Raft { group: Uuid::nil(), voters }
     }
 
     /// Opens a store that will serve in `generation`.
@@ -350,7 +350,7 @@ impl Stores for ControllerStores {
 
     fn controllers(&self) -> Vec<String> {
         let bootstrap = self.settings.list("controller.quorum.bootstrap.servers");
-        let voters = raft::initial_controllers(&self.settings).unwrap_or_default();
+        let voters = raft::initial_controllers(&self.settings);
         let address = |it: Voter| self.addresses.get(&it.id).cloned().unwrap_or(it.endpoint);
         let voters = voters.into_iter().map(address);
         bootstrap

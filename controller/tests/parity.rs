@@ -81,6 +81,7 @@ impl LedStore {
             heartbeat_interval_ms: 150,
             snapshot_after_entries: 40,
             generation,
+            addresses: Default::default(),
             peer_address_map: BTreeMap::new(),
             secret: None,
             tls: None,

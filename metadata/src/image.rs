@@ -210,6 +210,26 @@ impl ClusterImage {
         self.topics.get(self.topic_names.get(id)?)
     }
 
+    /// A warning if another broker advertises the address of one of the `listeners` of broker `id`.
+    pub fn shared_address(&self, id: BrokerId, listeners: &[crate::Listener]) -> Option<String> {
+        self.brokers.values().filter(|other| other.id != id).find_map(|other| {
+            let shared = listeners.iter().find(|own| {
+                other
+                    .listeners
+                    .iter()
+                    .any(|it| it.port == own.port && it.host.eq_ignore_ascii_case(&own.host))
+            })?;
+            Some(format!(
+                "brokers {id} and {} both advertise {}:{}, so clients of listener {} reach only \
+                 one of them; correct advertised.listeners",
+                other.id,
+                shared.host.escape_debug(),
+                shared.port,
+                shared.name.escape_debug()
+            ))
+        })
+    }
+
     /// The partitions with a replica on a broker, in order.
     pub fn partitions_on(&self, broker: BrokerId) -> impl Iterator<Item = &Arc<Partition>> {
         let hosted = self.by_broker.get(&broker).into_iter().flatten();

@@ -30,7 +30,9 @@ pub use cluster::{
     Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, janus, with_any_cluster, with_cluster,
     with_cluster_in, with_cluster_of, with_old_cluster,
 };
-pub use machines::{FOURTH_MACHINE, Machines, host, with_machines, with_secured_machines};
+pub use machines::{
+    FOURTH_MACHINE, Machines, host, with_bare_machines, with_machines, with_secured_machines,
+};
 pub use program::{Background, Finished, Program, eventually, report, sized};
 pub use shared::Case;
 pub use znodes::{Difference, Ensemble, Known, Tree, Znode, differences};

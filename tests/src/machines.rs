@@ -13,6 +13,8 @@
 //! run the `ExecStart` lines of its units as the users that these name. What is written to a machine's
 //! file system stays in memory and is gone with the test.
 
+mod by_hand;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -56,19 +58,31 @@ const SYSTEMCTL: &str =
 /// Runs a test on three machines in every mode, each time as the first process of namespaces of its
 /// own, which only root may make. `name` is the test's path in its binary.
 pub fn with_machines(name: &str, test: impl FnOnce(&Machines)) {
-    run_in_modes(name, &Mode::ALL, false, test);
+    run_in_modes(name, &Mode::ALL, Setup::Deployed, test);
 }
 
 /// The same with TLS, SCRAM and ACLs. It starts in ZooKeeper mode, so that the cluster can switch both ways.
 pub fn with_secured_machines(name: &str, test: impl FnOnce(&Machines)) {
-    run_in_modes(name, &[Mode::ZooKeeper], true, test);
+    run_in_modes(name, &[Mode::ZooKeeper], Setup::Secured, test);
 }
 
-fn run_in_modes(name: &str, modes: &[Mode], secure: bool, test: impl FnOnce(&Machines)) {
+/// Three machines with the programs installed, but without configuration or servers.
+pub fn with_bare_machines(name: &str, test: impl FnOnce(&Machines)) {
+    run_in_modes(name, &[Mode::Raft], Setup::Bare, test);
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Setup {
+    Bare,
+    Deployed,
+    Secured,
+}
+
+fn run_in_modes(name: &str, modes: &[Mode], setup: Setup, test: impl FnOnce(&Machines)) {
     if let Some(folder) = std::env::var_os(INSIDE) {
         let mode = Mode::ALL.into_iter().find(is_wanted).expect("one mode is wanted");
         let begin = Instant::now();
-        let machines = Machines::start(mode, secure, PathBuf::from(folder));
+        let machines = Machines::start(mode, setup, PathBuf::from(folder));
         test(&machines);
         logs::check(&machines.logs(), &[]);
         report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
@@ -118,7 +132,8 @@ pub struct Machines {
 
 impl Machines {
     /// Sets three machines up and starts all their servers.
-    fn start(mode: Mode, secure: bool, folder: PathBuf) -> Self {
+    fn start(mode: Mode, setup: Setup, folder: PathBuf) -> Self {
+        let secure = setup == Setup::Secured;
         File::create(folder.join(STARTED)).unwrap();
         let endpoints = MACHINES.map(|number| format!("{}:9092", host(number)));
         let machines = Self {
@@ -129,6 +144,10 @@ impl Machines {
             servers: RefCell::default(),
         };
         machines.lay_the_network();
+        if setup == Setup::Bare {
+            MACHINES.into_iter().for_each(|number| machines.build(number));
+            return machines;
+        }
         machines.generate(MACHINES.len());
         if secure {
             client::Credentials::install(&machines.deployment().join("client.properties")).unwrap();

@@ -11,7 +11,7 @@ use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
 use metadata::control::RegisterBroker;
 use metadata::features::Build;
-use metadata::{BrokerId, Command, Record, Uuid, codec};
+use metadata::{BrokerId, Command, ControlError, Record, Uuid, codec};
 use mutants::Mutant;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -21,6 +21,7 @@ use super::discovery::{self, Controllers};
 use super::lease::LeaseSource;
 use super::offer::Offers;
 use super::received::{Received, StreamError, Update};
+use super::registration_retry::RegistrationRetry;
 use super::{Images, Lease, StoreRejection, Znodes, epoch};
 use crate::clock::monotonic_ms;
 
@@ -52,7 +53,22 @@ pub struct SessionOptions {
     pub cluster_id: Arc<str>,
     pub credentials: Credentials,
     pub registration: Registration,
+    /// `initial.broker.registration.timeout.ms`.
+    pub registration_timeout_ms: i64,
     pub offers: Offers,
+}
+
+/// Why the broker cannot be a member of the cluster with its configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum SessionError {
+    /// All controllers reject the cluster id or the secret.
+    #[error("{0}")]
+    ForeignCluster(String),
+    #[error(
+        "the controller kept rejecting the registration (initial.broker.registration.timeout.ms): \
+         {0}. Give every broker its own node.id and advertised.listeners, then start this one again"
+    )]
+    Rejected(ControlError),
 }
 
 /// The state that the broker requests in every heartbeat. A change triggers a heartbeat
@@ -116,7 +132,7 @@ enum Disconnect {
     #[error("the controller is no longer active")]
     NotActive,
     #[error("the registration was rejected: {0}")]
-    RegistrationRejected(String),
+    RegistrationRejected(ControlError),
     #[error("invalid registration response: {0}")]
     InvalidResponse(String),
     #[error(transparent)]
@@ -136,9 +152,9 @@ impl From<tonic::Status> for Disconnect {
 }
 
 impl Session {
-    /// Runs until the receiver of updates is dropped. Fails if all controllers reject a broker that
-    /// has not registered yet, which means that they belong to another cluster.
-    pub async fn run(mut self) -> Result<(), String> {
+    /// Runs until the receiver of updates is dropped.
+    pub async fn run(mut self) -> Result<(), SessionError> {
+        let mut retry = RegistrationRetry::default();
         let mut failures = 0;
         // An update that has been received but not queued yet. It outlives the connection.
         let mut waiting = None;
@@ -152,7 +168,7 @@ impl Session {
                 is_new,
             );
             let (endpoint, client) = tokio::select! {
-                found = searching => found?,
+                found = searching => found.map_err(SessionError::ForeignCluster)?,
                 () = self.updates.closed() => return Ok(()),
             };
             let reason = self.run_connection(&endpoint, client, &mut waiting).await;
@@ -162,6 +178,12 @@ impl Session {
                 return Ok(());
             }
             match &reason {
+                Disconnect::RegistrationRejected(error) => {
+                    if !retry.rejected(error, monotonic_ms(), self.options.registration_timeout_ms)
+                    {
+                        return Err(SessionError::Rejected(error.clone()));
+                    }
+                }
                 Disconnect::Stream(StreamError::Rejected(conflict)) => {
                     self.rejection.record_conflict(conflict);
                     tokio::time::sleep(REJECTED_BACKOFF).await;
@@ -415,8 +437,7 @@ impl Session {
             .ok_or_else(|| Disconnect::InvalidResponse("no outcome".into()))?;
         let outcome = codec::decode_outcome(outcome)
             .map_err(|error| Disconnect::InvalidResponse(error.to_string()))?;
-        let records =
-            outcome.map_err(|error| Disconnect::RegistrationRejected(error.to_string()))?;
+        let records = outcome.map_err(Disconnect::RegistrationRejected)?;
         let registered = records.iter().rev().find_map(|record| match record {
             Record::Broker(broker) if broker.id == registration.id => Some(broker.epoch),
             _ => None,

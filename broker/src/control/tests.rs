@@ -33,6 +33,7 @@ fn join(configured: &TestController) -> TestBroker {
     let options = SessionOptions {
         cluster_id: CLUSTER.into(),
         credentials: Credentials::none(),
+        registration_timeout_ms: 60_000,
         offers: Default::default(),
         registration: Registration {
             build: Default::default(),

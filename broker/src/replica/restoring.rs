@@ -36,7 +36,8 @@ impl StrayCommands<'_> {
         let corrupt = replicas.iter().filter(|it| it.has_failed_repair());
         let mut corrupt: Vec<String> = corrupt.map(|it| it.id.to_string()).collect();
         corrupt.sort();
-        Report { stray_count: strays.len(), strays, halted, offline, full_directories, corrupt }
+        let (broker_id, stray_count) = (Some(self.0.options().me), strays.len());
+        Report { broker_id, stray_count, strays, halted, offline, full_directories, corrupt }
     }
 
     pub fn delete(&self, id: &StrayId) -> Result<(), StrayCommandError> {

@@ -97,6 +97,7 @@ pub(super) fn assemble(
             cluster_id: cluster_id.clone(),
             credentials,
             registration,
+            registration_timeout_ms: settings.i64("initial.broker.registration.timeout.ms"),
             offers: Default::default(),
         },
         Controllers::new(controllers(&settings), settings.peer_addresses()),
@@ -265,13 +266,9 @@ fn interval(settings: &Settings, key: &str) -> Duration {
 /// overrides the addresses of voters by id. Bootstrap servers have no id and are used as given.
 fn controllers(settings: &Settings) -> Vec<String> {
     let bootstrap = settings.list("controller.quorum.bootstrap.servers");
-    let voters = settings.list("controller.quorum.voters");
-    let addresses = settings.peer_addresses();
-    let reached = |(id, endpoint): (&str, &str)| {
-        let mapped = id.parse().ok().and_then(|id: i32| addresses.get(&id).cloned());
-        mapped.unwrap_or_else(|| endpoint.to_owned())
-    };
-    let voters = voters.iter().filter_map(|it| it.split_once('@')).map(reached);
+    let (voters, addresses) = (settings.voters(), settings.peer_addresses());
+    let voters =
+        voters.iter().map(|it| addresses.get(&it.id).cloned().unwrap_or_else(|| it.endpoint()));
     let bootstrap = bootstrap.into_iter().map(str::to_owned);
     let mut endpoints: Vec<String> = bootstrap.chain(voters).collect();
     endpoints.sort();

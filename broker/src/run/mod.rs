@@ -28,7 +28,7 @@ use self::ports::Ports;
 use self::storage::Storage;
 use crate::blocking::{self, DedicatedThread};
 use crate::broker::Broker;
-use crate::control::Intent;
+use crate::control::{Intent, SessionError};
 use crate::observer::Observer;
 use crate::server;
 
@@ -113,7 +113,13 @@ pub async fn run(
     tokio::select! {
         () = stop => {}
         ended = session => return Err(match ended {
-            Ok(Err(reason)) => storage::foreign_cluster(&storage.locks, &reason),
+            Ok(Err(SessionError::ForeignCluster(reason))) => {
+                storage::foreign_cluster(&storage.locks, &reason)
+            }
+            Ok(Err(error @ SessionError::Rejected(_))) => {
+                tracing::error!("{error}");
+                configuration(error)
+            }
             Ok(Ok(())) => failed("the metadata thread exited"),
             Err(error) => failed(format!("the controller session failed: {error}")),
         }),

@@ -21,6 +21,12 @@ pub(super) async fn log_when_unfenced(broker: Arc<Broker>) {
             else => return,
         }
     }
+    let image = broker.image();
+    if let Some(warning) =
+        image.brokers.get(&id).and_then(|it| image.shared_address(id, &it.listeners))
+    {
+        tracing::warn!("{warning}");
+    }
     // These lines mimic Kafka's: the first and last in KRaft mode, the second before Kafka 4.0.
     tracing::info!("broker {id} is unfenced. Transitioning from RECOVERY to RUNNING");
     tracing::info!("[KafkaServer id={id}] started");

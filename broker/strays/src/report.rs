@@ -8,6 +8,9 @@ use uuid::Uuid;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
+    /// The broker that responded. Releases before 0.3.0 omit it.
+    #[serde(default)]
+    pub broker_id: Option<i32>,
     pub stray_count: usize,
     /// Only in the response to [`crate::StraysRequest::List`].
     pub strays: Vec<Stray>,

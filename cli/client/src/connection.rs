@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use authentication::client::Login;
 use bytes::{Bytes, BytesMut};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use kafka::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataResponse, SaslAuthenticateRequest,
     SaslHandshakeRequest,
 };
 use kafka::{DecodeError, EncodeError, ErrorCode, Message, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 
 use crate::credentials::{Credentials, now_ms};
 
@@ -20,6 +23,8 @@ use crate::credentials::{Credentials, now_ms};
 const CLIENT_ID: &str = "janus";
 /// Guards against a bogus frame size. No valid response to our requests is larger.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// How long one address of a name is tried before the next one is tried in parallel.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// The first two bytes of a TLS alert.
 const TLS_ALERT: usize = 0x1503;
 
@@ -59,10 +64,42 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to `host:port` and negotiates API versions. `timeout` applies to the setup and to every request.
+    /// Connects to `host:port` and negotiates API versions. `timeout` applies to each step of the setup and to every request.
     pub async fn open(address: &str, timeout: Duration) -> Result<Self> {
         let unreachable = |source| ClientError::Unreachable { address: address.into(), source };
-        let stream = within(timeout, TcpStream::connect(address)).await.map_err(unreachable)?;
+        let resolved = within(timeout, lookup_host(address)).await.map_err(unreachable)?.collect();
+        let mut connection = Self::first_responding(address, resolved, timeout).await?;
+        connection.authenticate().await?;
+        Ok(connection)
+    }
+
+    /// Tries every address of a name, because a broker that hangs still accepts connections.
+    async fn first_responding(
+        address: &str,
+        resolved: Vec<SocketAddr>,
+        timeout: Duration,
+    ) -> Result<Self> {
+        let (mut resolved, mut attempts) = (resolved.into_iter(), FuturesUnordered::new());
+        let mut errors = Vec::new();
+        loop {
+            attempts.extend(resolved.next().map(|it| Self::handshake(address, it, timeout)));
+            match tokio::time::timeout(ATTEMPT_DELAY, attempts.next()).await {
+                Ok(Some(Ok(connection))) => return Ok(connection),
+                Ok(Some(Err(error))) => errors.push(error),
+                Ok(None) => break,
+                Err(_) => {}
+            }
+        }
+        // The error of a server that responded is the most useful one.
+        let error =
+            errors.into_iter().max_by_key(|it| !matches!(it, ClientError::Unreachable { .. }));
+        let source = io::ErrorKind::AddrNotAvailable.into();
+        Err(error.unwrap_or(ClientError::Unreachable { address: address.into(), source }))
+    }
+
+    async fn handshake(address: &str, resolved: SocketAddr, timeout: Duration) -> Result<Self> {
+        let unreachable = |source| ClientError::Unreachable { address: address.into(), source };
+        let stream = within(timeout, TcpStream::connect(resolved)).await.map_err(unreachable)?;
         stream.set_nodelay(true).map_err(unreachable)?;
         let stream = match &Credentials::current().tls {
             None => stream.into(),
@@ -103,12 +140,11 @@ impl Connection {
         if served.supported_features.iter().any(|it| &*it.name == "janus.version") {
             connection.versions.insert(kafka::ApiKey::JanusStrays.code(), (0, 0));
         }
-        connection.authenticate().await?;
         Ok(connection)
     }
 
     /// Replaces the request timeout.
-    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
@@ -177,7 +213,10 @@ impl Connection {
             let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
             self.reauthenticate_at =
                 lifetime_ms.and_then(|ms| sent_at.checked_add(Duration::from_millis(ms / 5 * 4)));
-            next = exchange.step(&response.auth_bytes).map_err(|it| failed(&it))?;
+            // SCRAM's key derivation must not use up the timeouts of this task's other requests.
+            let step = move || exchange.step(&response.auth_bytes).map(|next| (exchange, next));
+            let stepped = tokio::task::spawn_blocking(step).await;
+            (exchange, next) = stepped.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
         }
         Ok(())
     }
@@ -260,5 +299,41 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
             io::ErrorKind::TimedOut,
             format!("timed out after {} ms", limit.as_millis()),
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::{Client, WaitPolicy};
+
+    #[tokio::test]
+    async fn an_address_that_hangs_does_not_hide_the_next_one() {
+        let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let working = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let resolved = vec![hung.local_addr().unwrap(), working.local_addr().unwrap()];
+        let serve = async {
+            let (mut stream, _) = working.accept().await.unwrap();
+            let version = *ApiVersionsRequest::VERSIONS.end();
+            let frame =
+                kafka::encode_response(1, &ApiVersionsResponse::default(), version).unwrap();
+            stream.write_all(&frame.to_bytes()).await.unwrap();
+            stream
+        };
+        let open = async {
+            Connection::first_responding("name:1", resolved, crate::CALL_TIMEOUT).await.unwrap()
+        };
+        assert_eq!(tokio::join!(open, serve).0.address, "name:1");
+    }
+
+    #[tokio::test]
+    async fn connecting_ends_at_the_limit_of_the_caller() {
+        let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let bootstrap = format!("PLAINTEXT://{}", hung.local_addr().unwrap());
+        let policy = WaitPolicy::new(Duration::from_millis(40), |_| {});
+        let error = Client::connect_with(&bootstrap, policy).await.unwrap_err().to_string();
+        assert!(error.contains("timed out after 40 ms"), "{error}");
     }
 }

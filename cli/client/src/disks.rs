@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
-use crate::{CALL_TIMEOUT, Client, Connection, PartitionName, check};
+use crate::{Client, Connection, PartitionName, check};
 
 const EVERYTHING: DescribeLogDirsRequest = DescribeLogDirsRequest { topics: None };
 /// Timeout for connection setup, including ApiVersions. A hung broker stays in the metadata until it is fenced.
@@ -67,7 +67,8 @@ impl Client {
     pub async fn disks_by_broker(&self) -> BTreeMap<i32, Disks> {
         let requests = self.brokers.iter().map(|(id, address)| async move {
             let connection = Connection::open(address, CONNECT_TIMEOUT).await.ok()?;
-            Some((*id, Disks::fetch(&mut connection.with_timeout(CALL_TIMEOUT)).await.ok()?))
+            let mut connection = connection.with_timeout(self.wait_policy.call_timeout());
+            Some((*id, Disks::fetch(&mut connection).await.ok()?))
         });
         futures::future::join_all(requests).await.into_iter().flatten().collect()
     }

@@ -52,7 +52,7 @@ pub use reassignment::{Elections, Layout, MoveProgress};
 pub use topics::NewTopic;
 pub use wait::{Wait, WaitPolicy};
 
-/// The request timeout.
+/// The request timeout, unless the caller has a lower limit.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The broker-side timeout of admin requests. It is below the client's, so that the response arrives in time.
 pub const ADMIN_TIMEOUT_MS: i32 = 20_000;
@@ -82,13 +82,13 @@ pub struct Client {
 impl Client {
     /// Connects to the first of `HOST:PORT,...` that answers.
     pub async fn connect(bootstrap: &str) -> Result<Self> {
-        let bootstrap: Vec<String> = bootstrap
-            .split(',')
-            .map(str::trim)
-            .filter(|address| !address.is_empty())
-            .map(str::to_owned)
-            .collect();
-        let any = first_that_answers(&bootstrap).await?;
+        Self::connect_with(bootstrap, WaitPolicy::default()).await
+    }
+
+    /// The same with a policy, whose limit also applies to connecting and to each request.
+    pub async fn connect_with(bootstrap: &str, wait_policy: WaitPolicy) -> Result<Self> {
+        let bootstrap = config::address::bootstrap_servers(bootstrap);
+        let any = first_that_answers(&bootstrap, wait_policy.call_timeout()).await?;
         let mut client = Self {
             bootstrap,
             any,
@@ -96,7 +96,7 @@ impl Client {
             connections: BTreeMap::new(),
             cluster_id: None,
             controller: None,
-            wait_policy: WaitPolicy::default(),
+            wait_policy,
         };
         let metadata = client.cached_metadata(Some(&[])).await;
         match Credentials::current().login {
@@ -121,7 +121,8 @@ impl Client {
         let response = self.cached_metadata(topics).await?;
         let Some(address) = self.any.redirect(&response) else { return Ok(response) };
         let redirected = async {
-            let mut connection = Connection::open(&address, CALL_TIMEOUT).await.ok()?;
+            let mut connection =
+                Connection::open(&address, self.wait_policy.call_timeout()).await.ok()?;
             let response = connection.call(&metadata_request(topics)).await.ok()?;
             connection.redirect(&response).is_none().then_some((connection, response))
         };
@@ -157,7 +158,9 @@ impl Client {
         match self.any.call(request).await {
             Err(ClientError::Unreachable { .. }) => {
                 let known = self.brokers.values().chain(&self.bootstrap).cloned();
-                self.any = first_that_answers(&known.collect::<Vec<_>>()).await?;
+                self.any =
+                    first_that_answers(&Vec::from_iter(known), self.wait_policy.call_timeout())
+                        .await?;
                 Ok(self.any.call(request).await?)
             }
             other => Ok(other?),
@@ -172,7 +175,9 @@ impl Client {
         })?;
         let connection = match self.connections.entry(id) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(Connection::open(address, CALL_TIMEOUT).await?),
+            Entry::Vacant(entry) => {
+                entry.insert(Connection::open(address, self.wait_policy.call_timeout()).await?)
+            }
         };
         let answer = connection.call(request).await;
         if answer.is_err() {
@@ -358,10 +363,10 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
 }
 
 /// Opens connections to all at once: a list may name brokers that are gone or paused.
-async fn first_that_answers(addresses: &[String]) -> Result<Connection> {
+async fn first_that_answers(addresses: &[String], timeout: Duration) -> Result<Connection> {
     let (mut failures, mut rejection, mut timed_out) = (Vec::new(), None, false);
     let mut openings: futures::stream::FuturesUnordered<_> =
-        addresses.iter().map(|address| Connection::open(address, CALL_TIMEOUT)).collect();
+        addresses.iter().map(|address| Connection::open(address, timeout)).collect();
     while let Some(opened) = futures::StreamExt::next(&mut openings).await {
         match opened {
             Ok(connection) => return Ok(connection),

@@ -38,6 +38,11 @@ impl WaitPolicy {
         self.limit
     }
 
+    /// The timeout of one request.
+    pub fn call_timeout(&self) -> Duration {
+        self.limit.min(crate::CALL_TIMEOUT)
+    }
+
     /// Begins to wait.
     pub fn wait(&self) -> Wait {
         let now = Instant::now();

@@ -7,6 +7,7 @@ use client::Client;
 use config::directory::ClusterId;
 
 use super::LocalCluster;
+use super::environment::Environment;
 use super::format::format_server;
 use super::ports;
 use super::properties;
@@ -34,7 +35,7 @@ impl LocalCluster {
             let (mut servers, claims) = found.context("no free ports for another broker")?;
             let mut server = servers.remove(0);
             self.write_broker(&server, &state)?;
-            server.process = Some(self.spawn(server.id)?);
+            server.process = Some(self.spawn(server.id, &Environment::of(&state))?);
             state.servers.push(server.clone());
             state.write(&self.data)?;
             (server, claims)
@@ -60,7 +61,7 @@ impl LocalCluster {
         let path = server.id.properties(&self.data);
         crate::secure::write_private(&path, &text)?;
         let cluster_id = ClusterId::parse(&state.cluster_id).map_err(anyhow::Error::msg)?;
-        format_server(&path, cluster_id).map(drop)
+        format_server(&Environment::of(state).load(&path)?, cluster_id).map(drop)
     }
 
     /// Replaces a broker without downtime: adds a new one, then drains, stops, unregisters and deletes the old one.

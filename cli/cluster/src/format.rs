@@ -25,9 +25,8 @@ pub fn random_cluster_id() -> ClusterId {
 }
 
 /// Formats every directory that the server with this configuration uses.
-pub fn format_server(config: &Path, cluster_id: ClusterId) -> Result<Vec<Formatted>> {
-    let settings = load(config)?;
-    let formatted = directories(&settings)
+pub fn format_server(settings: &Settings, cluster_id: ClusterId) -> Result<Vec<Formatted>> {
+    let formatted = directories(settings)
         .into_iter()
         .map(|directory| format_directory(&directory, cluster_id, settings.node_id()));
     Ok(formatted.collect::<Result<_, _>>()?)

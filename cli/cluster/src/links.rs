@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 
 use super::network::Network;
-use super::properties::set_in_text;
+use super::set_in_text;
 use super::state::{ClusterState, Role, Server, ServerId};
 use super::{LocalCluster, Usage};
 

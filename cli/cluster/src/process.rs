@@ -39,11 +39,13 @@ pub enum ProcessState {
 
 impl Process {
     /// Starts a server in a process group of its own, so that Ctrl-C reaches only the `janus` that
-    /// started it. `variables` are added to its environment. Both output streams are appended to `log`.
+    /// started it. `variables` are added to its environment, and `removed` are taken out of it.
+    /// Both output streams are appended to `log`.
     pub fn spawn<I, S>(
         program: &Path,
         arguments: I,
         variables: Vec<(&str, OsString)>,
+        removed: &[String],
         log: &Path,
     ) -> io::Result<Self>
     where
@@ -51,8 +53,12 @@ impl Process {
         S: AsRef<OsStr>,
     {
         let log = File::options().create(true).append(true).open(log)?;
+        let mut command = tokio::process::Command::new(program);
+        for name in removed {
+            command.env_remove(name);
+        }
         // Dropping the child leaves it running; tokio reaps it when it ends.
-        let child = tokio::process::Command::new(program)
+        let child = command
             .args(arguments)
             .envs(variables)
             .stdin(Stdio::null())
@@ -158,7 +164,7 @@ mod tests {
     async fn a_process_is_paused_resumed_ended_and_then_gone() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
-        let process = Process::spawn(Path::new("sleep"), ["600"], Vec::new(), &log).unwrap();
+        let process = Process::spawn(Path::new("sleep"), ["600"], Vec::new(), &[], &log).unwrap();
         assert!(process.is_alive());
         process.pause().await.unwrap();
         assert_eq!(process.state(), ProcessState::Paused);

@@ -1,9 +1,8 @@
 //! The `server.properties` files of a local cluster, and the few edits that are made to them later.
 
-use std::fmt::Write;
 use std::path::Path;
 
-use config::{Scope, Usage};
+use config::{Scope, Usage, property_line, set_in_text};
 
 use super::state::{ClusterState, Role, Server, endpoints};
 
@@ -84,7 +83,7 @@ fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
 
 /// Whether the key applies to servers of this role. False for an unknown key.
 pub(super) fn applies(key: &str, role: Role) -> bool {
-    config::server_key(key).is_some_and(|key| match key.scope {
+    config::known_key(key).is_some_and(|key| match key.scope {
         Scope::Both => role != Role::ZooKeeper,
         Scope::Broker => role == Role::Broker,
         Scope::Controller => role == Role::Controller,
@@ -107,9 +106,7 @@ pub(super) fn listeners(server: &Server, secure: bool) -> String {
 pub(super) fn render(server: &Server, properties: &Properties) -> String {
     let mut text =
         format!("# {}, written by `janus up`. Restart the server to apply changes.\n", server.id);
-    for (key, value) in properties {
-        writeln!(text, "{key}={value}").expect("a String takes everything");
-    }
+    text.extend(properties.iter().map(|(key, value)| property_line(key, value)));
     text
 }
 
@@ -143,18 +140,6 @@ pub(super) fn set(properties: &mut Properties, key: &str, value: &str) {
         Some((_, old)) => *old = value.to_owned(),
         None => properties.push((key.to_owned(), value.to_owned())),
     }
-}
-
-/// Like [`set`], for the text of a file that the user may have edited.
-pub fn set_in_text(text: &str, key: &str, value: &str) -> String {
-    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
-    let is_key =
-        |line: &&mut String| line.split_once('=').is_some_and(|(known, _)| known.trim() == key);
-    match lines.iter_mut().rfind(is_key) {
-        Some(line) => *line = format!("{key}={value}"),
-        None => lines.push(format!("{key}={value}")),
-    }
-    lines.join("\n") + "\n"
 }
 
 #[cfg(test)]

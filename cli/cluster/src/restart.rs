@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 
+use super::environment::Environment;
 use super::state::{ClusterState, Role, ServerId};
 use super::view::{PartitionView, View};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
@@ -27,7 +28,8 @@ impl LocalCluster {
             Role::Controller => config::Role::Controller,
             Role::ZooKeeper => return Ok(()),
         };
-        match config::Server::load(role, &id.properties(&self.data), &[], config::environment()) {
+        let variables = Environment::of(&self.state()?).kept.into_iter();
+        match config::Server::load(role, &id.properties(&self.data), &[], variables) {
             Ok(_) => Ok(()),
             Err(errors) => bail!("{id} was not restarted; correct its configuration:\n{errors}"),
         }
@@ -78,7 +80,7 @@ impl LocalCluster {
 
 /// Waits until every replica of any cluster is in sync, for as long as replicas grow.
 pub async fn wait_until_in_sync(bootstrap: &str, wait_policy: &WaitPolicy) -> Result<()> {
-    let mut client = Client::connect(bootstrap).await?;
+    let mut client = Client::connect_with(bootstrap, wait_policy.clone()).await?;
     let mut copies = Copies::new(wait_policy);
     loop {
         let view = View::fetch(&mut client).await?;

@@ -4,11 +4,13 @@ use std::fs;
 
 use anyhow::{Context, Result, bail};
 use client::words::plural;
+use config::address::ConnectString;
 use config::directory::ClusterId;
 use metadata::features::Levels;
 
 use super::brokers::first_port;
 use super::disk::BadDisk;
+use super::environment::Environment;
 use super::ports::{self, Claims, Sizes};
 use super::process::Process;
 use super::properties::{self, SECRET_FILE, applies};
@@ -17,7 +19,7 @@ use super::secure::{self, SecurityFiles, write_private};
 use super::state::{ClusterState, Mode, Role, ServerId, lock};
 use super::{BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, remove_folder, tail, zookeeper};
 use crate::Usage;
-use crate::format::{format_server, load, random_cluster_id};
+use crate::format::{format_server, random_cluster_id};
 
 /// The options of `janus up`. `None` keeps an existing cluster's value, or uses the default for a new cluster.
 #[derive(Clone, Debug, Default)]
@@ -66,6 +68,7 @@ impl LocalCluster {
             Some(state) => self.adopt(state, options)?,
             None => self.make(options)?,
         };
+        started.notes.extend(Environment::of(&state).notes);
         self.lay_links(&state).await?;
         // Start in dependency order (ZooKeeper, controllers, brokers), without waiting for readiness in between.
         state.servers.sort_by_key(|server| server.id);
@@ -81,11 +84,11 @@ impl LocalCluster {
         state: &mut ClusterState,
         ids: &[ServerId],
     ) -> Result<Vec<ServerId>> {
-        let mut started = Vec::new();
+        let (mut started, environment) = (Vec::new(), Environment::of(state));
         for id in ids {
             let server = state.server_mut(*id)?;
             if !server.is_alive() {
-                server.process = Some(self.spawn(*id)?);
+                server.process = Some(self.spawn(*id, &environment)?);
                 started.push(*id);
                 state.write(&self.data)?;
             }
@@ -124,11 +127,12 @@ impl LocalCluster {
     pub async fn start(&self, id: ServerId) -> Result<bool> {
         let _lock = lock(&self.data).await?;
         let mut state = self.state()?;
+        let environment = Environment::of(&state);
         let server = state.server_mut(id)?;
         if server.is_alive() {
             return Ok(false);
         }
-        server.process = Some(self.spawn(id)?);
+        server.process = Some(self.spawn(id, &environment)?);
         state.write(&self.data)?;
         Ok(true)
     }
@@ -160,6 +164,9 @@ impl LocalCluster {
         }
         state.foreign_zookeeper = options.zookeeper.clone();
         state.security = options.security.clone();
+        state.set_keys.extend(options.set.iter().map(|(key, _)| key.clone()));
+        let connect = options.zookeeper.as_deref().and_then(|it| ConnectString::parse(it).ok());
+        notes.extend(connect.and_then(|it| it.warning()).map(|it| format!("--zookeeper: {it}")));
         self.write_files(&state, options)?;
         Ok((state, Started { servers: Vec::new(), made: true, notes, claims }))
     }
@@ -189,9 +196,10 @@ impl LocalCluster {
             }
             let path = server.id.properties(&self.data);
             write_private(&path, &properties::render(server, &settings))?;
-            format_server(&path, cluster_id)?;
+            let settings = Environment::of(state).load(&path)?;
+            format_server(&settings, cluster_id)?;
             if server.id.role == Role::Controller {
-                let directory = load(&path)?.metadata_log_dir();
+                let directory = settings.metadata_log_dir();
                 config::pinned_features::write(&directory, &options.features)?;
                 if let Some(files) = &state.security {
                     files.add_admin(&directory)?;
@@ -202,7 +210,11 @@ impl LocalCluster {
     }
 
     /// Checks that an existing cluster matches the options, and reclaims the ports of its stopped servers.
-    fn adopt(&self, state: ClusterState, options: &UpOptions) -> Result<(ClusterState, Started)> {
+    fn adopt(
+        &self,
+        mut state: ClusterState,
+        options: &UpOptions,
+    ) -> Result<(ClusterState, Started)> {
         let data = self.data.display();
         if let Some(mode) = options.mode.filter(|mode| *mode != state.mode) {
             return Err(Usage::new(format!(
@@ -258,13 +270,14 @@ impl LocalCluster {
                 if applies(key, server.id.role) {
                     let path = server.id.properties(&self.data);
                     let text = text::read(&path)?;
-                    write_private(&path, &properties::set_in_text(&text, key, value))?;
+                    write_private(&path, &config::set_in_text(&text, key, value))?;
                     if server.is_alive() {
                         notes.push(format!("{key} applies to {} when it is restarted", server.id));
                     }
                 }
             }
         }
+        state.set_keys.extend(options.set.iter().map(|(key, _)| key.clone()));
         let mut claims = Claims::default();
         for server in state.servers.iter().filter(|server| !server.is_alive()) {
             for port in server.ports() {
@@ -280,7 +293,7 @@ impl LocalCluster {
         Ok((state, Started { servers: Vec::new(), made: false, notes, claims }))
     }
 
-    pub(super) fn spawn(&self, id: ServerId) -> Result<Process> {
+    pub(super) fn spawn(&self, id: ServerId, environment: &Environment) -> Result<Process> {
         let ours = |binary| {
             let arguments = vec![id.properties(&self.data).display().to_string()];
             let advice = "build it with `make build`, or set JANUS_BIN_DIR to its directory";
@@ -296,7 +309,8 @@ impl LocalCluster {
         };
         let library = self.disk_faults.as_ref();
         let variables = library.map(|it| BadDisk::of(&id.folder(&self.data)).variables(it));
-        Process::spawn(&program, arguments, variables.unwrap_or_default(), &id.log(&self.data))
+        let variables = variables.unwrap_or_default();
+        Process::spawn(&program, arguments, variables, &environment.removed, &id.log(&self.data))
             .with_context(|| format!("start {}; {advice}", program.display()))
     }
 

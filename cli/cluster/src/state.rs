@@ -3,6 +3,7 @@
 //! Several `janus` processes may act on one cluster (one stays in `up`, another kills a broker), so
 //! none of them keeps the state in memory: to change it, each takes the lock, reads, changes and writes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -96,6 +97,9 @@ pub struct ClusterState {
     /// The certificates and passwords of a secured cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityFiles>,
+    /// The keys that `janus up --set` has set. Environment variables do not override them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) set_keys: BTreeSet<String>,
     /// Whether a switch to ZooKeeper mode is in progress.
     #[serde(skip)]
     pub(super) prepares_ensemble: bool,
@@ -115,6 +119,7 @@ impl ClusterState {
             servers,
             foreign_zookeeper: None,
             security: None,
+            set_keys: BTreeSet::new(),
             prepares_ensemble: false,
         }
     }

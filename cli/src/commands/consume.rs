@@ -60,7 +60,7 @@ pub(crate) struct Consume {
     /// Exit at the end of the partitions instead of waiting for new records
     #[arg(long)]
     until_end: bool,
-    /// Join this consumer group and commit offsets
+    /// Join this consumer group and commit the offsets of printed records
     #[arg(long, value_name = "G")]
     group: Option<String>,
     /// Skip aborted transactions and wait for open ones (committed), or print every record
@@ -350,9 +350,13 @@ impl Consume {
             match next {
                 Some(Ok(record)) => {
                     self.print_one(&record, output, &mut out)?;
-                    consumer
-                        .store_offset_from_message(&record)
-                        .context("cannot store the offset")?;
+                    if self.group.is_some() {
+                        // A stored offset may be committed at any time, so write its record first.
+                        out.flush()?;
+                        consumer
+                            .store_offset_from_message(&record)
+                            .context("cannot store the offset")?;
+                    }
                     left -= 1;
                     if read.fetch_add(1, Ordering::Relaxed).is_multiple_of(RECORDS_IN_A_ROW) {
                         // Yield, so that Ctrl-C is handled even if records are always ready.

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use cluster::format::{directories, format_directory, load, random_cluster_id};
 use cluster::set_in_text;
+use config::address::VoterAddress;
 use config::directory::{ClusterId, DirectoryError};
 use metadata::features::{JANUS_VERSION, SECURITY};
 
@@ -120,16 +121,15 @@ impl FormatCommand {
 /// Writes the initial voters to the configuration file, from which controllers bootstrap the quorum. An existing voter
 /// list must match.
 fn write_voters(config: &Path, controllers: &str) -> Result<()> {
-    for voter in controllers.split(',') {
-        let parts =
-            voter.split_once('@').filter(|(id, _)| id.parse::<i32>().is_ok_and(|id| id >= 0));
-        if parts.and_then(|(_, endpoint)| config::parse_host_port(endpoint)).is_none() {
-            let reason = format!("--initial-controllers: '{voter}' is not ID@HOST:PORT");
-            return Err(Usage::new(reason).into());
-        }
-    }
-    let known = load(config)?.list(VOTERS).join(",");
-    if known == controllers {
+    let parse = |voter| {
+        VoterAddress::parse(voter).ok_or_else(|| {
+            Usage::new(format!("--initial-controllers: '{voter}' is not ID@HOST:PORT"))
+        })
+    };
+    let voters = controllers.split(',').map(parse).collect::<Result<Vec<_>, _>>()?;
+    let settings = load(config)?;
+    let known = settings.list(VOTERS).join(",");
+    if settings.voters() == voters {
         return Ok(());
     }
     if !known.is_empty() {

@@ -207,11 +207,21 @@ impl ModeStatusCommand {
     }
 }
 
+/// Warns of a likely mistake in `--zookeeper`. The controllers reject an invalid value.
+fn with_warning(connect: String, common: &Common) -> String {
+    if let Some(warning) =
+        config::address::ConnectString::parse(&connect).ok().and_then(|it| it.warning())
+    {
+        common.output().warn(format!("--zookeeper: {warning}"));
+    }
+    connect
+}
+
 impl ModePlanCommand {
     async fn run(self, common: &Common) -> Result<()> {
         let controllers = Controllers::find(common).await?;
         let connect = match self.target.zookeeper {
-            Some(connect) => connect,
+            Some(connect) => with_warning(connect, common),
             // In ZooKeeper mode, the plan then reports that the cluster is there already.
             None if self.target.to == To::ZooKeeper => {
                 Seen::ask(&controllers).await?.hint.home.zookeeper_connect().to_owned()
@@ -261,7 +271,7 @@ impl ModeSwitchCommand {
         }
         let progress = output.progress(format!("switching from {from} to {to}"));
         let connect = match self.target.zookeeper {
-            Some(connect) => connect,
+            Some(connect) => with_warning(connect, common),
             None if to == To::ZooKeeper => {
                 progress.set_message("starting a ZooKeeper ensemble");
                 own_ensemble(common).await?

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
-use client::{CALL_TIMEOUT, Client, Connection};
+use client::{Client, Connection};
 use config::directory::{format_uuid, parse_uuid};
 use indicatif::HumanBytes;
 use metadata::Uuid;
@@ -159,6 +159,7 @@ struct Survey {
     addresses: BTreeMap<i32, String>,
     /// Why a broker has no report.
     failures: BTreeMap<i32, String>,
+    timeout: Duration,
 }
 
 impl Survey {
@@ -168,11 +169,17 @@ impl Survey {
         brokers.retain(|it| selection.broker.is_none_or(|id| id == it.id));
         ensure!(!brokers.is_empty(), "no such broker; see `janus brokers list`");
         let addresses = brokers.iter().map(|it| (it.id, format!("{}:{}", it.host, it.port)));
-        let mut survey = Self { addresses: addresses.collect(), ..Self::default() };
+        let timeout = common.timeout().min(client::CALL_TIMEOUT);
+        let mut survey = Self { addresses: addresses.collect(), timeout, ..Self::default() };
         let requests = brokers.iter().map(|it| survey.send(it.id, &StraysRequest::List));
         let responses = futures::future::join_all(requests).await;
         for (id, response) in brokers.iter().map(|it| it.id).zip(responses) {
             match response {
+                Ok(Report { broker_id: Some(other), .. }) if other != id => {
+                    survey
+                        .failures
+                        .insert(id, format!("broker {id}: its address leads to broker {other}"));
+                }
                 Ok(mut report) => {
                     report.strays.retain(|it| selection.has_stray(id, it));
                     report.strays.sort_by_cached_key(|it| (it.topic.clone(), it.partition));
@@ -188,7 +195,7 @@ impl Survey {
 
     async fn send(&self, broker: i32, request: &StraysRequest) -> Result<Report> {
         let sending = async {
-            Connection::open(&self.addresses[&broker], CALL_TIMEOUT).await?.strays(request).await
+            Connection::open(&self.addresses[&broker], self.timeout).await?.strays(request).await
         };
         let response: Result<Report> = sending.await;
         response.map_err(|error| anyhow!("broker {broker}: {error}"))

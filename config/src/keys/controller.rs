@@ -57,7 +57,7 @@ table! {
     /// Maximum size of a batch in the metadata log.
     "internal.metadata.max.batch.size.in.bytes": int = "8388608", controller, internal, unused;
     /// ZooKeeper connection string: comma-separated host:port addresses, optionally followed by a
-    /// chroot path.
+    /// chroot path. The default port is 2181. A host name may resolve to several servers.
     "zookeeper.connect": string, connect, both;
     /// Session timeout requested from ZooKeeper. A server whose session expires is considered
     /// failed. If this is not set and `broker.session.timeout.ms` is, that value is used.

@@ -24,8 +24,9 @@ table! {
     "broker.heartbeat.interval.ms": int = "2000", both;
     /// Time without a heartbeat after which the controller fences a broker.
     "broker.session.timeout.ms": int = "9000", controller;
-    /// Maximum time that a broker tries to register with the controller at startup.
-    "initial.broker.registration.timeout.ms": int = "60000", broker, unused;
+    /// Time after which a broker exits if the controller keeps rejecting its ID or its addresses.
+    /// Keep it above the session timeout. A broker waits for an unreachable controller without limit.
+    "initial.broker.registration.timeout.ms": int = "60000", broker;
     /// Whether a broker transfers partition leadership before it shuts down.
     "controlled.shutdown.enable": boolean = "true", broker;
     /// Number of threads for background tasks.

@@ -33,6 +33,7 @@ pub mod metrics;
 pub mod node;
 mod peers;
 pub mod quorum;
+mod rejected_brokers;
 pub mod server;
 pub mod service;
 mod standby;

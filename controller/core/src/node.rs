@@ -24,6 +24,7 @@ use crate::identity::{CheckpointFile, Monitor, StoreGuard, audit};
 use crate::metrics::{Metrics, Observer};
 use crate::peers::Peers;
 use crate::quorum::Quorum;
+use crate::rejected_brokers::RejectedBrokers;
 use crate::server;
 use crate::service::{BrokerLookups, Collection, ControllerService};
 use crate::standby::Standby;
@@ -152,6 +153,7 @@ impl Node {
             connections: connections.clone(),
             builds: Builds::new(options.build.clone(), &options.pinned_features, peers.clone()),
             store_guard: store_guard.clone(),
+            rejected_brokers: RejectedBrokers::new(session_timeout),
             broker_lookups: BrokerLookups::new(session_timeout),
             access: AccessControl::new(options.access.clone(), options.defaults.clone()),
             collection: Collection::new(options.defaults.unclean_recovery_timeout),

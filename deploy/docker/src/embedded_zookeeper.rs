@@ -33,7 +33,9 @@ pub fn is_requested(connect: &str, marker: &Path, timeout: Duration) -> bool {
 
 /// `None` unless `connect` is a single server on loopback.
 fn loopback_addresses(connect: &str) -> Option<Vec<SocketAddr>> {
-    let (host, port) = config::parse_host_port(connect.split('/').next()?)?;
+    let servers = config::address::ConnectString::parse(connect).ok()?.servers;
+    let [server] = &servers[..] else { return None };
+    let (host, port) = config::parse_host_port(server)?;
     let is_loopback = ["localhost", "127.0.0.1", "::1"].contains(&host);
     Some(is_loopback.then_some((host, port))?.to_socket_addrs().ok()?.collect())
 }

@@ -23,6 +23,17 @@ pub struct Voter {
     pub directory_id: Option<Uuid>,
 }
 
+/// Where the configuration says that the controllers are, which may differ from the membership.
+#[derive(Clone, Debug, Default)]
+pub struct Addresses {
+    /// The address that this controller advertises.
+    pub own: Option<String>,
+    /// `controller.quorum.voters`.
+    pub voters: BTreeMap<ControllerId, String>,
+    /// `controller.quorum.bootstrap.servers`.
+    pub bootstrap_servers: Vec<String>,
+}
+
 /// The configuration for [`crate::RaftStore::open`].
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
@@ -49,6 +60,7 @@ pub struct RaftConfig {
     /// The first part of a controller epoch, which is (generation, term). It increases with every
     /// mode switch or recovery.
     pub generation: u32,
+    pub addresses: Addresses,
     /// Overrides the endpoints of peers, for example to put a proxy between two controllers.
     pub peer_address_map: BTreeMap<ControllerId, String>,
     /// The cluster secret with which controllers authenticate each other.
@@ -204,6 +216,7 @@ mod tests {
             heartbeat_interval_ms: 166,
             snapshot_after_entries: 10_000,
             generation: 1,
+            addresses: Default::default(),
             peer_address_map: BTreeMap::new(),
             secret: None,
             tls: None,

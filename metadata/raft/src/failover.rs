@@ -125,6 +125,6 @@ impl Failover {
     fn address(&self, key: NodeKey) -> Option<String> {
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let member = membership.get_node(&key)?;
-        Some(self.links.address(key.id, &member.endpoint).to_owned())
+        Some(self.links.route(key, &member.endpoint))
     }
 }

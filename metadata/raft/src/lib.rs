@@ -14,9 +14,11 @@
 //! `peer`, `sender`, `service`, `groups`. Bootstrap, elections and membership changes: `bootstrap`,
 //! `leadership`, `ticking`, `failover`, `quorum`, `joint_consensus`. All of it runs on a dedicated
 //! thread (`thread`). `checkpoint` and `wal` detect a log that has lost synced writes.
+//! `addresses` and `routes` follow voters that move.
 //!
 //! This crate contains no controller logic. It applies the records that it is given, unchanged.
 
+mod addresses;
 mod bootstrap;
 mod checkpoint;
 mod config;
@@ -33,6 +35,7 @@ mod messages;
 mod peer;
 mod quorum;
 mod rocks;
+mod routes;
 mod sender;
 mod service;
 mod snapshot;
@@ -45,7 +48,7 @@ mod wal;
 mod warning_limiter;
 mod wire;
 
-pub use config::{OpenError, RaftConfig, Voter};
+pub use config::{Addresses, OpenError, RaftConfig, Voter};
 pub use groups::Groups;
 pub use quorum::{QuorumError, QuorumMember, QuorumView};
 pub use storage::{BlockingWork, Storage};

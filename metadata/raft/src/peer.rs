@@ -36,6 +36,7 @@ use crate::messages::{
     self, AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
     TransferRequest, VoteReply,
 };
+use crate::routes::Routes;
 use crate::sender::Sender;
 use crate::snapshot::SnapshotFile;
 use crate::storage::BlockingWork;
@@ -46,12 +47,16 @@ use crate::wire::{CHUNK_BYTES_MAX, Identity, Receiver, message};
 type Client = RaftClient<InterceptedService<Channel, Sender>>;
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
+/// A member that is unreachable for this long is reported. A restart takes less.
+const UNREACHABLE_WARNING_DELAY: Duration = Duration::from_secs(5);
+
 /// The connections to the other controllers.
 pub(crate) struct Links {
     pub identity: Identity,
     pub timing: Timing,
     /// Where the blocking file I/O of snapshots runs.
     pub blocking_work: BlockingWork,
+    pub routes: Routes,
     sender: Sender,
     /// Overrides of endpoints, by controller.
     addresses: BTreeMap<ControllerId, String>,
@@ -70,14 +75,45 @@ impl Links {
         sender: Sender,
         addresses: BTreeMap<ControllerId, String>,
     ) -> Self {
-        let (channels, warnings) = Default::default();
+        let (routes, channels, warnings) = Default::default();
         let runtime = Handle::current();
-        Self { identity, timing, blocking_work, sender, addresses, channels, warnings, runtime }
+        Self {
+            identity,
+            timing,
+            blocking_work,
+            routes,
+            sender,
+            addresses,
+            channels,
+            warnings,
+            runtime,
+        }
     }
 
     /// The address of a controller: its override if there is one, otherwise `endpoint`.
     pub(crate) fn address<'a>(&'a self, id: ControllerId, endpoint: &'a str) -> &'a str {
         self.addresses.get(&id).map_or(endpoint, String::as_str)
+    }
+
+    pub(crate) fn is_overridden(&self, id: ControllerId) -> bool {
+        self.addresses.contains_key(&id)
+    }
+
+    /// The current address of a member that the membership lists at `stored`.
+    pub(crate) fn route(&self, key: NodeKey, stored: &str) -> String {
+        self.routes.get(key).unwrap_or_else(|| self.address(key.id, stored).to_owned())
+    }
+
+    /// Tells a member this controller's `own` address. Returns whether it responded at `address`.
+    pub(crate) async fn announce(&self, to: NodeKey, address: &str, own: Option<&str>) -> bool {
+        let Ok(channel) = self.shared_channel(address) else { return false };
+        let frame = self.identity.frame(Receiver::Exactly(to), &own);
+        let reply = within(self.timing.election_timeout, self.client(channel).hello(frame)).await;
+        let responded = reply.is_ok_and(|it| self.identity.check(it.get_ref()).ok() == Some(to));
+        if !responded {
+            self.channels.lock().expect("nothing panics while holding it").remove(address);
+        }
+        responded
     }
 
     /// Asks a controller for its identity and its quorum membership.
@@ -166,26 +202,30 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeKey, node: &Member) -> Peer {
-        let address = self.0.address(target.id, &node.endpoint).to_owned();
-        Peer { target, address, links: self.0.clone() }
+        Peer { target, stored: node.endpoint.clone(), links: self.0.clone() }
     }
 }
 
 /// The client of one peer, used by one of openraft's tasks.
 pub(crate) struct Peer {
     target: NodeKey,
-    address: String,
+    /// The address in the membership when this client was created.
+    stored: String,
     links: Arc<Links>,
 }
 
 impl Peer {
+    fn address(&self) -> String {
+        self.links.route(self.target, &self.stored)
+    }
+
     fn frame(&self, message: &impl Serialize) -> RaftFrame {
         self.links.identity.frame(Receiver::Exactly(self.target), message)
     }
 
     fn client(&self) -> Rpc<Client> {
         let channel =
-            self.links.shared_channel(&self.address).map_err(|status| self.error(status))?;
+            self.links.shared_channel(&self.address()).map_err(|status| self.error(status))?;
         Ok(self.links.client(channel))
     }
 
@@ -198,6 +238,7 @@ impl Peer {
                 self.target
             )));
         }
+        self.links.routes.record_response(from);
         message(reply)
     }
 
@@ -215,7 +256,14 @@ impl Peer {
     }
 
     fn error(&self, status: Status) -> RPCError<TypeConfig> {
-        self.links.call_failed(self.target.id, &self.address, &status);
+        let (id, address) = (self.target.id, self.address());
+        self.links.call_failed(id, &address, &status);
+        if self.links.routes.record_failure(self.target) >= UNREACHABLE_WARNING_DELAY {
+            self.links.warnings.report(format!(
+                "Controller {id} does not respond at {address}. Start it, or if it has moved, put \
+                 its new address in controller.quorum.voters"
+            ));
+        }
         match status.code() {
             Code::DeadlineExceeded | Code::Cancelled | Code::Internal | Code::ResourceExhausted => {
                 NetworkError::from_string(status.message()).into()
@@ -251,7 +299,8 @@ impl Peer {
             }
         });
         // Use a separate connection, so that a large snapshot does not delay heartbeats.
-        let channel = self.links.new_channel(&self.address).map_err(|status| self.error(status))?;
+        let channel =
+            self.links.new_channel(&self.address()).map_err(|status| self.error(status))?;
         let mut client = self.links.client(channel);
         let frames = stream::iter([first]).chain(chunks);
         let reply = within(timeout, client.snapshot(frames)).await;

@@ -140,6 +140,10 @@ impl Service for RaftService {
             self.links.identity.check_ignoring_directory(&frame)?,
             authenticated.as_ref(),
         )?;
+        // The request is empty unless the sender announces its address.
+        if let Ok(Some(endpoint)) = message(&frame) {
+            self.links.routes.record_announcement(from, endpoint);
+        }
         let initialized = self.raft.is_initialized().await.map_err(stopped)?;
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let members = membership.nodes().map(|(key, _)| *key).collect();

@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tonic::service::interceptor::InterceptedService;
 
+use crate::addresses::AddressTracker;
 use crate::bootstrap;
 use crate::config::{OpenError, RaftConfig};
 use crate::database::{Database, IDENTITY, corrupt, unreadable};
@@ -147,6 +148,8 @@ impl RaftStore {
         let leader_contact = Arc::new(LeaderContact::default());
         tasks.spawn(ticking::run(raft.clone(), leader_contact.clone(), timing));
         tasks.spawn(joint_consensus::finish_changes(raft.clone(), key));
+        let configured = config.addresses.clone();
+        tasks.spawn(AddressTracker { raft: raft.clone(), links: links.clone(), configured }.run());
         let starting = failover.clone();
         tasks.spawn(async move { starting.campaign_at_start().await });
         if bootstrap::is_bootstrapper(key, &config.initial_controllers) {
@@ -386,6 +389,7 @@ mod tests {
             heartbeat_interval_ms: 100,
             snapshot_after_entries: 1000,
             generation: 1,
+            addresses: Default::default(),
             peer_address_map: Default::default(),
             secret: None,
             tls: None,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use config::address::ConnectString;
 use metadata::identity::{Conflict, ConflictKind};
 use metadata::{ControllerId, Uuid};
 
@@ -124,26 +125,13 @@ impl Ensemble {
         addresses: &BTreeMap<String, String>,
         session_timeout_ms: u32,
     ) -> Result<Self, OpenError> {
-        let bad = |what: &str| {
-            let text = format!(
-                "zookeeper.connect: '{connect}' {what}; write HOST:PORT,HOST:PORT/CHROOT, \
-                 such as zk1:2181,zk2:2181,zk3:2181/janus"
-            );
-            OpenError::Config(text)
-        };
-        let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
-        for server in servers.split(',') {
-            let (host, port) = server.rsplit_once(':').ok_or_else(|| bad("lacks a port"))?;
-            if host.is_empty() || port.parse::<u16>().ok().is_none_or(|port| port == 0) {
-                return Err(bad("names a server without a host or a valid port"));
-            }
-        }
-        let chroot = if chroot == "/" { "" } else { chroot };
-        let usable = |name: &str| !name.is_empty() && name != "." && name != "..";
-        let hidden = chroot.chars().any(char::is_control);
-        if hidden || !chroot.split('/').skip(1).all(usable) {
-            return Err(bad("has an invalid chroot"));
-        }
+        let ConnectString { servers, chroot } = ConnectString::parse(connect).map_err(|error| {
+            OpenError::Config(format!(
+                "zookeeper.connect: {error}; write HOST:PORT,HOST:PORT/CHROOT, such as \
+                 zk1:2181,zk2:2181,zk3:2181/janus"
+            ))
+        })?;
+        let servers = servers.iter().map(|it| addresses.get(it).unwrap_or(it).as_str());
         if session_timeout_ms < SESSION_TIMEOUT_MS_MIN || session_timeout_ms > i32::MAX as u32 {
             return Err(OpenError::Config(format!(
                 "zookeeper.session.timeout.ms: {session_timeout_ms} ms is not between \
@@ -152,16 +140,11 @@ impl Ensemble {
             )));
         }
         Ok(Self {
-            servers: map_addresses(servers, addresses),
-            chroot: chroot.into(),
+            servers: Vec::from_iter(servers).join(","),
+            chroot,
             session_timeout: Duration::from_millis(session_timeout_ms.into()),
         })
     }
-}
-
-fn map_addresses(servers: &str, addresses: &BTreeMap<String, String>) -> String {
-    let address = |server| addresses.get(server).map_or(server, String::as_str);
-    servers.split(',').map(address).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -172,6 +155,7 @@ mod tests {
     fn a_connect_string_is_servers_and_a_chroot() {
         for (connect, servers, chroot) in [
             ("a:1", "a:1", ""),
+            ("a:1, b, c:3,/janus", "a:1,b:2181,c:3", "/janus"),
             ("a:1,b:2/", "a:1,b:2", ""),
             ("a:1,b:2/kafka", "a:1,b:2", "/kafka"),
             ("[::1]:2181/x/y", "[::1]:2181", "/x/y"),
@@ -179,7 +163,7 @@ mod tests {
             let ensemble = Ensemble::new(connect, &BTreeMap::new(), 18_000).unwrap();
             assert_eq!((&*ensemble.servers, &*ensemble.chroot), (servers, chroot));
         }
-        for bad in ["", "a", "a:", ":1", "a:0", "a:1,", "a:1//", "a:1/x/", "a:1/..", "a:1/x\n"] {
+        for bad in ["", "a b", "a:", ":1", "a:0", ",", "a:1//", "a:1/x/", "a:1/..", "a:1/x\n"] {
             let error = Ensemble::new(bad, &BTreeMap::new(), 18_000).unwrap_err().to_string();
             assert!(error.contains("zookeeper.connect") && error.contains("zk1:2181"), "{error}");
         }

@@ -5,6 +5,9 @@
 //! resolves the name again, and uses the last known addresses if the lookup is slow or fails. These
 //! may be stale, so callers verify which server they reached.
 //!
+//! A server may accept connections without working, so each connection to a name starts at the next
+//! of its addresses.
+//!
 //! IP literals use no thread and no shared state.
 
 mod names;
@@ -36,7 +39,7 @@ pub async fn connect(endpoint: &str) -> io::Result<TcpStream> {
 pub async fn connect_to(host: &str, port: u16) -> io::Result<TcpStream> {
     let stream = match host.parse::<IpAddr>() {
         Ok(ip) => TcpStream::connect((ip, port)).await?,
-        Err(_) => connect_any(with_port(NAMES.resolve(host).await?, port)).await?,
+        Err(_) => connect_any(with_port(NAMES.resolve_rotated(host, port).await?, port)).await?,
     };
     stream.set_nodelay(true)?;
     Ok(stream)

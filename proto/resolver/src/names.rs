@@ -30,6 +30,8 @@ struct Name {
     error: Option<io::Error>,
     /// When the lookup in flight started.
     in_flight: Option<Instant>,
+    /// The number of connection attempts, by port.
+    attempts: BTreeMap<u16, usize>,
 }
 
 impl Names {
@@ -39,7 +41,29 @@ impl Names {
         Self { lookup: Arc::new(lookup), names: Mutex::default() }
     }
 
-    pub(crate) async fn resolve(&self, host: &str) -> io::Result<Addresses> {
+    /// The addresses for one connection attempt. The preferred IP version stays in front, because
+    /// the other one usually leads to the same servers.
+    pub(crate) async fn resolve_rotated(&self, host: &str, port: u16) -> io::Result<Addresses> {
+        let mut addresses = self.resolve(host).await?;
+        let mut attempt = 0;
+        if let Some(name) = self.lock().get(host) {
+            name.send_if_modified(|name| {
+                let attempts = name.attempts.entry(port).or_default();
+                attempt = std::mem::replace(attempts, attempts.wrapping_add(1));
+                false
+            });
+        }
+        // Sorted, because a DNS server's own rotation could cancel this one.
+        let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
+        addresses.sort_by_key(|it| (it.is_ipv4() != prefers_ipv4, *it));
+        addresses.dedup();
+        for version in addresses.chunk_by_mut(|a, b| a.is_ipv4() == b.is_ipv4()) {
+            version.rotate_left(attempt % version.len());
+        }
+        Ok(addresses)
+    }
+
+    async fn resolve(&self, host: &str) -> io::Result<Addresses> {
         let (mut name, started) = self.start(host)?;
         let finished = timeout_at(started + SLOW_LOOKUP, name.changed()).await.is_ok();
         if !finished && name.borrow().addresses.is_empty() {
@@ -182,5 +206,17 @@ mod tests {
         names.lock().extend((0..NAMES_MAX).map(|it| (it.to_string(), watch::Sender::default())));
         names.resolve("another").await.unwrap();
         assert_eq!(names.lock().len(), NAMES_MAX);
+    }
+
+    #[tokio::test]
+    async fn each_attempt_starts_at_the_next_address() {
+        let ipv6 = || vec!["[::1]:0".parse().unwrap()];
+        let names = Names::new(move |_| Ok([address(1), ipv6(), address(2), address(3)].concat()));
+        for order in [[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 2, 3]] {
+            let expected = [order.map(address).concat(), ipv6()].concat();
+            for port in [2181, 9093] {
+                assert_eq!(names.resolve_rotated("all", port).await.unwrap(), expected);
+            }
+        }
     }
 }

@@ -284,3 +284,13 @@ pub(crate) fn what_cannot_be_done_says_what_where_and_what_to_do(cluster: &Clust
     let nobody = tests::janus("topics list --bootstrap 127.0.0.1:1").run().failure(1);
     assert!(nobody.contains("127.0.0.1:1"), "{nobody}");
 }
+
+pub(crate) fn records_that_cannot_be_written_are_not_committed(cluster: &Cluster) {
+    cluster.create_topic("exported", 1, &[]);
+    cluster.janus("produce exported").input("a\nb\nc\n").success();
+    let consume = || cluster.janus("consume exported --group export --from-beginning --until-end");
+    let error = consume().output_to("/dev/full".as_ref()).run().failure(1);
+    assert!(error.contains("No space left"), "{error}");
+    assert_eq!(consume().success(), "a\nb\nc\n");
+    assert_eq!(consume().success(), "");
+}

@@ -254,3 +254,31 @@ fn zookeeper_home_selects_another_installation_which_logs_to_the_same_file() {
     let log = std::fs::read_to_string(folder.data().join("zookeeper-1/server.log")).unwrap();
     assert!(log.contains(&format!("{home}/libs/zookeeper-3.")), "{log}");
 }
+
+#[test]
+fn flags_reach_the_servers_as_typed_whatever_the_shell_exports() {
+    let folder = Folder::new();
+    let run = |line: &str| {
+        let variables = [
+            ("KAFKA_ZOOKEEPER_CONNECT", "127.0.0.1:1"),
+            ("KAFKA_LOG_RETENTION_HOURS", "1"),
+            ("KAFKA_TLS_ENABLED", "false"),
+            ("KAFKA_BROKER_RACK", "from-the-shell"),
+        ];
+        let output = folder.command(line).envs(variables).output().unwrap();
+        assert!(output.status.success(), "janus {line}: {}", describe(&output));
+        describe(&output)
+    };
+    let rules = r"RULE:^CN=(\w+)\.ops$/$1/,DEFAULT";
+    let up = "up --detach --port 0 --brokers 1 --controllers 1 --mode raft";
+    let notes = run(&format!("{up} --set ssl.principal.mapping.rules={rules}"));
+    assert!(notes.contains("KAFKA_ZOOKEEPER_CONNECT is ignored: --mode"), "{notes}");
+    assert!(notes.contains("KAFKA_BROKER_RACK sets broker.rack"), "{notes}");
+    run("up --detach --set log.retention.hours=87654");
+    run("stop broker 1");
+    run("start broker 1");
+    let settings = folder.json("config get broker 1").to_string();
+    for value in [rules, "87654", "from-the-shell"] {
+        assert!(settings.contains(&json!(value).to_string()), "{value} in {settings}");
+    }
+}

@@ -1,6 +1,7 @@
 //! Real servers and real clients, in every mode. `JANUS_BIN_DIR` names the binaries under test.
 
 mod access;
+mod addresses;
 mod answers;
 mod apache;
 mod authentication;

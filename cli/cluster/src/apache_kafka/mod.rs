@@ -203,7 +203,7 @@ impl KafkaCluster {
         let variables = self.bad_disk(id).zip(self.options.disk_faults.as_ref());
         let variables = variables.map(|(disk, library)| disk.variables(library));
         let process =
-            Process::spawn(&program, arguments, variables.unwrap_or_default(), &self.log(id));
+            Process::spawn(&program, arguments, variables.unwrap_or_default(), &[], &self.log(id));
         let process = process.with_context(|| format!("cannot start {}", program.display()))?;
         let server = self.servers.iter_mut().find(|server| server.id == id);
         server.expect("it was there a moment ago").process = Some(process);
@@ -286,7 +286,8 @@ impl KafkaCluster {
         let data = folder.join("data");
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
         let settings = properties::of_server(server, self)?;
-        let settings = settings.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+        let settings =
+            settings.iter().map(|(key, value)| config::property_line(key, value)).collect();
         let mut files = vec![(server.id.properties(&self.folder), settings)];
         files.extend(java::LOGGING.map(|(_, name, text)| (folder.join(name), text.to_owned())));
         if server.id.role == Role::ZooKeeper {

@@ -112,7 +112,9 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
         broker.epoch = registration.and_then(|it| it.epoch);
         broker.pid = local.and_then(|it| it.pid);
         broker.metrics = local.and_then(|it| it.metrics.clone());
-        if let Some(Ok(storage)) = seen.storage.get(&address) {
+        if let Some(Ok(storage)) = seen.storage.get(&address)
+            && storage.broker_id.is_none_or(|id| id == broker.id)
+        {
             broker.size_bytes = Some(storage.disks.size());
             (broker.free_bytes, broker.disk_bytes) = storage.disks.space.unzip();
             broker.failed_directory = storage.disks.failed.first().cloned();
@@ -143,7 +145,8 @@ fn broker_state(
 
 fn ensemble(seen: &Observation, has_controller: bool) -> Option<ZooKeeperStatus> {
     let connect = seen.zookeeper_connect()?;
-    let addresses = ensemble_addresses(&connect);
+    let resolved = seen.resolved_ensembles.get(&connect).cloned();
+    let addresses = resolved.unwrap_or_else(|| ensemble_addresses(&connect));
     let local =
         |address: &str| seen.local_servers(Role::ZooKeeper).find(|it| it.1.endpoint == address);
     // A controller is active only while the ensemble serves. If no server responds to us then, the fault is on our side.

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::Disks;
+use config::address::ConnectString;
 use grpc::DescribeQuorumReply;
 
 use super::Contact;
 use crate::controllers::Quorum;
 use crate::state::{Role, ServerId};
 use crate::view::{BrokerView, QuorumView, View};
-
-const ZOOKEEPER_PORT_DEFAULT: u16 = 2181;
 
 /// The response to each request, by the `HOST:PORT` that it was sent to.
 pub(super) type Responses<T> = BTreeMap<String, Result<T, Failure>>;
@@ -30,6 +29,8 @@ pub(super) struct Observation {
     /// `zookeeper.connect` of an Apache Kafka broker.
     pub kafka_ensemble: Option<String>,
     pub zookeeper: Responses<ZooKeeperMode>,
+    /// The servers of each connect string that consists of one name.
+    pub resolved_ensembles: BTreeMap<String, Vec<String>>,
     pub view: Option<View>,
     /// `min.insync.replicas` of the topics that have under-replicated partitions.
     pub min_isr: BTreeMap<Arc<str>, usize>,
@@ -79,6 +80,7 @@ pub(super) struct Storage {
     pub disks: Disks,
     /// Only Janus reports these.
     pub strays: Option<usize>,
+    pub broker_id: Option<i32>,
     pub halted: Vec<String>,
     pub offline: Vec<String>,
     pub full_directories: Vec<String>,
@@ -189,10 +191,5 @@ pub(super) fn failures<T>(responses: &Responses<T>) -> impl Iterator<Item = &Fai
 
 /// The `HOST:PORT` of each server in `HOST[:PORT],...[/CHROOT]`.
 pub(super) fn ensemble_addresses(connect: &str) -> Vec<String> {
-    let hosts = connect.split('/').next().unwrap_or_default().split(',');
-    let address = |host: &str| match host.contains(':') && !host.ends_with(']') {
-        true => host.to_owned(),
-        false => format!("{host}:{ZOOKEEPER_PORT_DEFAULT}"),
-    };
-    hosts.map(str::trim).filter(|it| !it.is_empty()).map(address).collect()
+    ConnectString::parse(connect).map(|it| it.servers).unwrap_or_default()
 }

@@ -20,7 +20,7 @@ use super::observation::{
     Failure, Listing, Local, LocalServer, Observation, Relayed, Storage, ZooKeeperMode,
     ensemble_addresses, failures,
 };
-use super::requests::{Configured, Connections, zookeeper_mode};
+use super::requests::{Configured, Connections, servers_behind, zookeeper_mode};
 use super::{Contact, Health, StopCheck};
 use crate::LocalCluster;
 use crate::controllers::{SECRET_REJECTED, ask, fetch_image, tool_credentials};
@@ -28,10 +28,12 @@ use crate::state::{ClusterState, Role, Server, ServerId};
 use crate::status::{BrokerState, Status};
 use crate::view::View;
 
-/// How long a server may take to respond.
+/// How long a server may take for one round trip.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Requests that start late end by then, but get half of the usual time at least.
 const DEADLINE: Duration = Duration::from_millis(2000);
+/// How many times slower than the first broker another server may be.
+const LATENCY_FACTOR: u32 = 4;
 /// For all metadata, from a server that has just responded.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFIGS_TIMEOUT: Duration = Duration::from_millis(700);
@@ -177,6 +179,8 @@ enum Response {
     Storage(String, Result<Storage, String>),
     Relayed(String, Relayed),
     Configured(Configured),
+    /// A connect string and its servers.
+    Resolved(String, Vec<String>),
     Controller(String, Box<Result<DescribeQuorumReply, Failure>>),
     ZooKeeper(String, Result<ZooKeeperMode, Failure>),
 }
@@ -187,6 +191,8 @@ struct Round<'a> {
     secret: Option<&'a Secret>,
     credentials: Option<Credentials>,
     start: Instant,
+    /// How long the first broker took to respond, including TLS and the login.
+    latency: Option<Duration>,
     seen: Observation,
     asked: BTreeSet<(Role, String)>,
     pending: FuturesUnordered<BoxFuture<'a, Response>>,
@@ -208,6 +214,7 @@ impl<'a> Round<'a> {
             secret: None,
             credentials: None,
             start: Instant::now(),
+            latency: None,
             seen: Observation::default(),
             asked: BTreeSet::new(),
             pending: FuturesUnordered::new(),
@@ -279,6 +286,10 @@ impl<'a> Round<'a> {
                 configured.controllers.iter().for_each(|it| self.ask_controller(it));
                 self.configured = configured;
             }
+            Response::Resolved(connect, servers) => {
+                servers.iter().for_each(|address| self.ask_zookeeper(address));
+                self.seen.resolved_ensembles.insert(connect, servers);
+            }
             Response::Controller(address, reply) => {
                 let members = reply.iter().flat_map(|it| &it.members);
                 members.for_each(|it| self.ask_member(it.id, &it.endpoint));
@@ -293,6 +304,7 @@ impl<'a> Round<'a> {
     }
 
     fn receive_listing(&mut self, address: String, listing: Listing) {
+        self.latency.get_or_insert(self.start.elapsed());
         let ids = self.seen.cluster_id().zip(listing.cluster_id.as_deref());
         if let Some((_, found)) = ids.filter(|(expected, found)| expected != found) {
             let message = format!("{address} belongs to cluster {found}");
@@ -354,8 +366,8 @@ impl<'a> Round<'a> {
     }
 
     fn ask_broker(&mut self, address: &str) {
-        let (connections, to) = (self.connections, address.to_owned());
-        let request = async move { connections.listing(&to).await };
+        let (connections, to, limit) = (self.connections, address.to_owned(), self.limit());
+        let request = async move { connections.listing(&to, limit).await };
         self.send(Role::Broker, address, request.boxed(), Response::Broker);
     }
 
@@ -380,7 +392,17 @@ impl<'a> Round<'a> {
 
     fn ask_ensemble(&mut self) {
         let connect = self.seen.zookeeper_connect().unwrap_or_default();
-        ensemble_addresses(&connect).iter().for_each(|address| self.ask_zookeeper(address));
+        let (listed, limit) = (ensemble_addresses(&connect), self.limit());
+        if listed.len() != 1 {
+            listed.iter().for_each(|address| self.ask_zookeeper(address));
+        } else if !self.seen.resolved_ensembles.contains_key(&connect) {
+            // A single name may stand for the whole ensemble.
+            self.seen.resolved_ensembles.insert(connect.clone(), listed.clone());
+            self.pending.push(Box::pin(async move {
+                let servers = timeout(limit, servers_behind(&listed[0])).await;
+                Response::Resolved(connect, servers.ok().flatten().unwrap_or(listed))
+            }));
+        }
     }
 
     fn ask_zookeeper(&mut self, address: &str) {
@@ -397,7 +419,9 @@ impl<'a> Round<'a> {
         request: BoxFuture<'a, Result<T, Failure>>,
         wrap: fn(String, Result<T, Failure>) -> Response,
     ) {
-        let (address, limit) = (address.to_owned(), self.limit());
+        // The request to a broker limits each of its round trips.
+        let limit = if role == Role::Broker { METADATA_TIMEOUT } else { self.limit() };
+        let address = address.to_owned();
         if address.is_empty()
             || self.asked.len() >= SERVERS_MAX
             || !self.asked.insert((role, address.clone()))
@@ -411,8 +435,11 @@ impl<'a> Round<'a> {
         }));
     }
 
+    /// A later request may need its own login, so the limit grows with the time that the first one took.
     fn limit(&self) -> Duration {
-        DEADLINE.saturating_sub(self.start.elapsed()).clamp(RESPONSE_TIMEOUT / 2, RESPONSE_TIMEOUT)
+        let left = DEADLINE.saturating_sub(self.start.elapsed());
+        let limit = left.clamp(RESPONSE_TIMEOUT / 2, RESPONSE_TIMEOUT);
+        (self.latency.unwrap_or_default() * LATENCY_FACTOR).clamp(limit, METADATA_TIMEOUT)
     }
 
     /// Reads the partitions from the active controller, or else from the best informed broker.

@@ -37,16 +37,22 @@ impl Connections {
     }
 
     /// The first request to a broker. It also discards idle connections that have broken.
-    pub(super) async fn listing(&self, address: &str) -> Result<Listing, Failure> {
+    /// `limit` applies to each round trip, so that TLS and a login do not count as a hang.
+    pub(super) async fn listing(&self, address: &str, limit: Duration) -> Result<Listing, Failure> {
         let reused = self.idle().remove(address).and_then(|mut idle| idle.pop());
-        if let Some(mut connection) = reused
-            && let Ok(listing) = list_brokers(&mut connection).await
-        {
-            self.put(address, connection);
-            return Ok(listing);
+        if let Some(mut connection) = reused.map(|it| it.with_timeout(limit)) {
+            match list_brokers(&mut connection).await {
+                Ok(listing) => {
+                    self.put(address, connection);
+                    return Ok(listing);
+                }
+                Err(error) if is_timeout(&error) => return Err(error.into()),
+                Err(_) => {}
+            }
         }
-        let mut connection = self.take(address).await?;
+        let mut connection = Connection::open(address, limit).await?;
         let listing = list_brokers(&mut connection).await.map_err(|error| match error {
+            error if is_timeout(&error) => error.into(),
             // A SASL listener responds to ApiVersions, and closes the connection at any other request.
             ClientError::Unreachable { .. } if !client::Credentials::current().has_login() => {
                 let advice =
@@ -66,6 +72,7 @@ impl Connections {
         if connection.is_janus() {
             let report = connection.strays(&strays::StraysRequest::Status).await?;
             let name = |topic: &str, partition| format!("{}-{partition}", topic.escape_debug());
+            storage.broker_id = report.broker_id;
             storage.strays = Some(report.stray_count);
             storage.halted = report.halted.iter().map(|it| name(&it.topic, it.partition)).collect();
             storage.offline =
@@ -111,7 +118,7 @@ impl Connections {
             configs.find(|it| &*it.name == key).and_then(|it| it.value.as_deref())
         });
         let entries = servers.into_iter().chain(voters).flat_map(|list| list.split(','));
-        let endpoints = entries.filter_map(|it| it.trim().rsplit('@').next());
+        let endpoints = entries.filter_map(|it| it.rsplit('@').next()).map(str::trim);
         Ok(Configured {
             controllers: endpoints.filter(|it| !it.is_empty()).map(str::to_owned).collect(),
             zookeeper_connect: connect.map(str::to_owned),
@@ -165,12 +172,17 @@ impl Connections {
     }
 
     fn put(&self, address: &str, connection: Connection) {
+        let connection = connection.with_timeout(CALL_TIMEOUT);
         self.idle().entry(address.to_owned()).or_default().push(connection);
     }
 
     fn idle(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Connection>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_timeout(error: &ClientError) -> bool {
+    matches!(error, ClientError::Unreachable { source, .. } if source.kind() == ErrorKind::TimedOut)
 }
 
 async fn list_brokers(connection: &mut Connection) -> Result<Listing, ClientError> {
@@ -197,6 +209,17 @@ fn resource(resource_type: i8, name: &str, keys: &[&str]) -> DescribeConfigsReso
         resource_name: name.into(),
         configuration_keys: Some(keys.iter().map(|key| (*key).into()).collect()),
     }
+}
+
+/// The servers behind `HOST:PORT`, if there are several. Only one IP version counts, because a
+/// server may have an address in each.
+pub(super) async fn servers_behind(name: &str) -> Option<Vec<String>> {
+    let mut addresses = Vec::from_iter(tokio::net::lookup_host(name).await.ok()?);
+    let is_ipv4 = addresses.first()?.is_ipv4();
+    addresses.retain(|it| it.is_ipv4() == is_ipv4);
+    addresses.sort();
+    addresses.dedup();
+    (addresses.len() > 1).then(|| addresses.iter().map(ToString::to_string).collect())
 }
 
 pub(super) async fn zookeeper_mode(address: &str) -> Result<ZooKeeperMode, Failure> {

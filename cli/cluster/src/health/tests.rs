@@ -272,6 +272,19 @@ fn a_running_server_can_stop_exactly_if_the_cluster_would_not_fail_without_it() 
     }
 }
 
+#[test]
+fn an_address_that_leads_to_another_broker_is_failing() {
+    let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
+    let storage = super::observation::Storage { broker_id: Some(1), ..Default::default() };
+    seen.storage.insert("broker-2:1".into(), Ok(storage));
+    let status = assess(&seen);
+    assert_eq!((status.health, status.brokers[1].size_bytes), (Health::Failing, None));
+    assert_eq!(
+        status.reasons[0].summary,
+        "broker 2 advertises broker-2:1, where broker 1 responds"
+    );
+}
+
 /// Whether `found` contains every field of `wanted`, recursively.
 fn contains(found: &Value, wanted: &Value) -> bool {
     match (found, wanted) {

@@ -6,7 +6,16 @@ root=${1-}
 searched=
 
 java_at() {
-    [ -f "$1" ] && [ -x "$1" ] && java=$1
+    [ -f "$1" ] && [ -x "$1" ] || return 1
+    # The unit hides home and temporary directories, and systemd interprets other characters.
+    for path in "$1" "$(readlink -f "$1")"; do
+        case ${path#"$root"} in /home/* | /root/* | /tmp/* | /var/tmp/* | [!/]* | *[!A-Za-z0-9/._+:-]*)
+            echo "skipping $1, which the ZooKeeper service cannot use" >&2
+            return 1
+            ;;
+        esac
+    done
+    java=$1
 }
 
 java_in() {
@@ -14,6 +23,7 @@ java_in() {
 }
 
 zookeeper_in() {
+    jar=
     if [ -f "$1/zookeeper.jar" ]; then
         class_path=$1/zookeeper.jar:$1/slf4j-simple.jar
         return 0
@@ -51,7 +61,38 @@ usual() {
 
 java_on_path() {
     searched="$searched, PATH"
-    java_at "$(command -v java)"
+    rest=$PATH:
+    while [ -n "$rest" ]; do
+        java_at "${rest%%:*}/java" && return 0
+        rest=${rest#*:}
+    done
+    return 1
+}
+
+# Keeps the newest ZooKeeper so far. It always fails, so that the search continues.
+compare() {
+    zookeeper_in "$1" || return 1
+    rest=${jar##*/zookeeper-} version=0
+    for _ in major minor patch; do
+        number=${rest%%[!0-9]*}
+        version=$((version * 1000 + ${number:-0})) rest=${rest#"$number"?}
+    done
+    [ "$version" -le "$newest_version" ] || newest_version=$version newest_home=$1
+    return 1
+}
+
+# newest PATTERN...
+newest() {
+    newest_version=-1 newest_home=
+    usual compare "$@" || { [ -n "$newest_home" ] && zookeeper_in "$newest_home"; }
+}
+
+zookeeper_home() {
+    zookeeper_in "$1" && return 0
+    # Debian's package keeps its scripts and its jars apart.
+    [ "${1%/}" = "$root/usr/share/zookeeper" ] && zookeeper_in "$root/usr/share/java" && return 0
+    echo "error: ZooKeeper not found in ZOOKEEPER_HOME ($1); set it to an unpacked binary release of Apache ZooKeeper or Apache Kafka 3, or unset it" >&2
+    exit 1
 }
 
 fail() {
@@ -59,11 +100,11 @@ fail() {
     exit 1
 }
 
-named_by zookeeper_in ZOOKEEPER_HOME "${ZOOKEEPER_HOME-}" || home_of zkServer.sh ||
-    usual zookeeper_in usr/share/java 'opt/zookeeper*' 'opt/apache-zookeeper*' \
+named_by zookeeper_home ZOOKEEPER_HOME "${ZOOKEEPER_HOME-}" || home_of zkServer.sh ||
+    usual zookeeper_in usr/share/java || newest 'opt/zookeeper*' 'opt/apache-zookeeper*' \
         'usr/local/zookeeper*' 'usr/local/apache-zookeeper*' usr/lib/zookeeper ||
     named_by zookeeper_in KAFKA_HOME "${KAFKA_HOME-}" || home_of zookeeper-server-start.sh ||
-    usual zookeeper_in 'opt/kafka*' 'usr/local/kafka*' ||
+    newest 'opt/kafka*' 'usr/local/kafka*' ||
     fail ZooKeeper zookeeper 'ZOOKEEPER_HOME to an unpacked binary release of Apache ZooKeeper or Apache Kafka 3'
 searched=
 named_by java_in JAVA_HOME "${JAVA_HOME-}" || java_on_path ||

@@ -1,7 +1,9 @@
 //! Finds Java and ZooKeeper on this machine.
 //!
-//! `find-zookeeper.sh` does the same on the hosts of a deployment. The tests compare the two.
+//! `find-zookeeper.sh` does the same on the hosts of a deployment, where it also skips a Java that
+//! the systemd unit cannot use. The tests compare the two.
 
+use std::cmp::Reverse;
 use std::env;
 use std::ffi::OsString;
 use std::fs;
@@ -21,8 +23,7 @@ pub(crate) const LOGGING: [(&str, &str); 2] = [
 
 /// Usual locations, relative to the root directory. A final `*` matches any suffix.
 const JAVA_HOMES: [&str; 4] = ["usr/lib/jvm/*", "usr/lib64/jvm/*", "usr/java/*", "opt/java/*"];
-const ZOOKEEPER_HOMES: [&str; 6] = [
-    "usr/share/java",
+const ZOOKEEPER_HOMES: [&str; 5] = [
     "opt/zookeeper*",
     "opt/apache-zookeeper*",
     "usr/local/zookeeper*",
@@ -30,6 +31,9 @@ const ZOOKEEPER_HOMES: [&str; 6] = [
     "usr/lib/zookeeper",
 ];
 const KAFKA_HOMES: [&str; 2] = ["opt/kafka*", "usr/local/kafka*"];
+/// Debian's package keeps its scripts and its jars apart.
+const PACKAGE_HOME: &str = "usr/share/zookeeper";
+const PACKAGE_JARS: &str = "usr/share/java";
 
 /// A program that is not installed, with the places that were searched.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +50,11 @@ pub(crate) enum NotFound {
         .0.join(", ")
     )]
     ZooKeeper(Vec<String>),
+    #[error(
+        "ZooKeeper not found in ZOOKEEPER_HOME ({0}); set it to an unpacked binary release of \
+         Apache ZooKeeper or Apache Kafka 3, or unset it"
+    )]
+    Home(String),
     #[error(
         "ZooKeeper is no longer in {home}; install it there again, or delete {record} to use \
          another installation, which must not be an older version"
@@ -67,13 +76,15 @@ impl ZooKeeper {
         if home.join("zookeeper.jar").is_file() {
             return Some(Self::Package(home.to_owned()));
         }
-        let is_server = |jar: &PathBuf| {
-            let name = jar.file_name().and_then(|it| it.to_str());
-            let version = name.and_then(|it| it.strip_prefix("zookeeper-")?.strip_suffix(".jar"));
-            version.is_some_and(|it| it.starts_with(|first: char| first.is_ascii_digit()))
-        };
         let directories = ["lib", "libs"].map(|it| home.join(it));
-        directories.into_iter().find(|it| entries(it).iter().any(is_server)).map(Self::Release)
+        directories.into_iter().find(|it| server_version(it).is_some()).map(Self::Release)
+    }
+
+    fn version(&self) -> Option<Vec<u32>> {
+        match self {
+            Self::Package(_) => None,
+            Self::Release(jars) => server_version(jars),
+        }
     }
 
     /// The directory that [`Self::in_home`] finds it in.
@@ -121,10 +132,21 @@ impl Search {
 
     /// ZooKeeper's jars. Those that come with Kafka are the last resort.
     pub(crate) fn zookeeper(&self) -> Result<ZooKeeper, NotFound> {
-        let mut places = vec![self.named_by("ZOOKEEPER_HOME"), self.home_of("zkServer.sh")];
-        places.extend(ZOOKEEPER_HOMES.map(|it| self.usual(it)));
-        places.extend([self.named_by("KAFKA_HOME"), self.home_of("zookeeper-server-start.sh")]);
-        places.extend(KAFKA_HOMES.map(|it| self.usual(it)));
+        if let Some(home) = self.variable("ZOOKEEPER_HOME").map(Path::new) {
+            let package =
+                (home == self.root.join(PACKAGE_HOME)).then(|| self.root.join(PACKAGE_JARS));
+            let found = ZooKeeper::in_home(home).or_else(|| ZooKeeper::in_home(&package?));
+            return found.ok_or_else(|| NotFound::Home(home.display().to_string()));
+        }
+        let places = vec![
+            self.named_by("ZOOKEEPER_HOME"),
+            self.home_of("zkServer.sh"),
+            self.usual(PACKAGE_JARS),
+            self.newest_first(&ZOOKEEPER_HOMES),
+            self.named_by("KAFKA_HOME"),
+            self.home_of("zookeeper-server-start.sh"),
+            self.newest_first(&KAFKA_HOMES),
+        ];
         first(places, ZooKeeper::in_home).map_err(NotFound::ZooKeeper)
     }
 
@@ -163,6 +185,16 @@ impl Search {
         (format!("PATH ({script})"), Vec::from_iter(home))
     }
 
+    /// Several usual locations as one, ordered by their versions of ZooKeeper.
+    fn newest_first(&self, patterns: &[&str]) -> Location {
+        let (names, homes): (Vec<_>, Vec<_>) = patterns.iter().map(|it| self.usual(it)).unzip();
+        let mut homes = homes.concat();
+        homes.sort_by_cached_key(|home| {
+            Reverse(ZooKeeper::in_home(home).and_then(|it| it.version()))
+        });
+        (names.join(", "), homes)
+    }
+
     fn usual(&self, pattern: &str) -> Location {
         let path = self.root.join(pattern);
         let name = path.display().to_string();
@@ -176,6 +208,17 @@ impl Search {
         };
         (name, homes)
     }
+}
+
+/// The version in the name of the server's jar, if the directory has one.
+fn server_version(jars: &Path) -> Option<Vec<u32>> {
+    entries(jars).iter().find_map(|jar| {
+        let version =
+            jar.file_name()?.to_str()?.strip_prefix("zookeeper-")?.strip_suffix(".jar")?;
+        let numbers =
+            version.split(|it: char| !it.is_ascii_digit()).map_while(|it| it.parse().ok());
+        Some(Vec::from_iter(numbers.take(3))).filter(|it| !it.is_empty())
+    })
 }
 
 /// The first match, or the names of all places.

@@ -42,16 +42,20 @@ impl Machine {
         symlink(target, self.search.root.join("bin").join(name)).unwrap();
     }
 
+    fn run_script(&self) -> std::process::Output {
+        let mut script = Command::new("/bin/sh");
+        script.args(["-c", FIND_ZOOKEEPER, "find-zookeeper"]).arg(&self.search.root);
+        script.env_clear().envs(self.search.variables.clone()).output().unwrap()
+    }
+
     /// Java and the class path, or the error, without the root. The script must agree.
     #[track_caller]
     fn find(&self) -> String {
-        let Search { root, variables } = &self.search;
+        let root = &self.search.root;
         let found = self.search.zookeeper().and_then(|zookeeper| {
             Ok(format!("{}\n{}\n", self.search.java()?.display(), zookeeper.class_path()))
         });
-        let mut script = Command::new("/bin/sh");
-        script.args(["-c", FIND_ZOOKEEPER, "find-zookeeper"]).arg(root);
-        let output = script.env_clear().envs(variables.clone()).output().unwrap();
+        let output = self.run_script();
         assert_eq!(output.status.success(), found.is_ok(), "{output:?}");
         let found = found.unwrap_or_else(|error| format!("error: {error}\n"));
         assert_eq!(String::from_utf8([output.stdout, output.stderr].concat()).unwrap(), found);
@@ -113,14 +117,13 @@ fn each_java_takes_precedence_over_those_before_it() {
 
 #[test]
 fn errors_name_the_places_and_the_variable() {
-    let mut machine = Machine::new();
-    machine.set("ZOOKEEPER_HOME", "mistyped");
+    let machine = Machine::new();
     // Neither is a server.
     machine.add("opt/kafka/libs/kafka_2.13-4.3.0.jar");
     machine.add("opt/zookeeper/lib/zookeeper-jute-3.9.3.jar");
     let error = machine.find();
     for part in [
-        "ZooKeeper not found in ZOOKEEPER_HOME (/mistyped), PATH (zkServer.sh), /usr/share/java, ",
+        "ZooKeeper not found in ZOOKEEPER_HOME (not set), PATH (zkServer.sh), /usr/share/java, ",
         "KAFKA_HOME (not set)",
         "/opt/kafka*",
         "or set ZOOKEEPER_HOME",
@@ -151,4 +154,41 @@ fn a_server_keeps_the_zookeeper_that_it_first_started_with() {
     fs::remove_file(jar).unwrap();
     let error = machine.search.recorded_zookeeper(&record).unwrap_err().to_string();
     assert!(error.contains("/opt/kafka;") && error.contains("/installation "), "{error}");
+}
+
+#[test]
+fn a_mistyped_zookeeper_home_does_not_select_another_installation() {
+    let mut machine = Machine::new();
+    machine.add("bin/java");
+    machine.add("usr/share/java/zookeeper.jar");
+    machine.set("ZOOKEEPER_HOME", "mistyped");
+    assert!(
+        machine.find().starts_with("error: ZooKeeper not found in ZOOKEEPER_HOME (/mistyped);")
+    );
+}
+
+#[test]
+fn the_newest_release_is_chosen() {
+    let machine = Machine::new();
+    machine.add("bin/java");
+    for (home, version) in [
+        ("opt/zookeeper", "3.4.14"),
+        ("opt/zookeeper", "3.9.3"),
+        ("opt/zookeeper", "3.10.0-beta"),
+        ("usr/local/apache-zookeeper", "3.10.1"),
+    ] {
+        machine.add(&format!("{home}-{version}/lib/zookeeper-{version}.jar"));
+        assert_eq!(machine.find(), format!("/bin/java\n/{home}-{version}/lib/*\n"));
+    }
+}
+
+#[test]
+fn a_deployment_skips_a_java_that_its_unit_cannot_use() {
+    let mut machine = Machine::new();
+    machine.add("usr/share/java/zookeeper.jar");
+    machine.link("java", &machine.add("home/me/.sdkman/java/bin/java"));
+    machine.set("JAVA_HOME", "home/me/.sdkman/java");
+    let usable = machine.add("usr/lib/jvm/jre/bin/java");
+    let found = String::from_utf8(machine.run_script().stdout).unwrap();
+    assert_eq!(found.lines().next(), usable.to_str());
 }

@@ -41,6 +41,7 @@ use crate::identity::StoreGuard;
 use crate::liveness::{Beat, HeartbeatAction};
 use crate::peers::Peers;
 use crate::quorum::{Quorum, QuorumChange, QuorumState};
+use crate::rejected_brokers::RejectedBrokers;
 use crate::switch::StoreMultiplexer;
 use crate::watch::{Connections, Publication};
 
@@ -64,6 +65,7 @@ pub struct ControllerService {
     pub(crate) builds: Builds,
     pub store_guard: Arc<StoreGuard>,
     pub broker_lookups: BrokerLookups,
+    pub(crate) rejected_brokers: RejectedBrokers,
     pub(crate) collection: Collection,
     pub(crate) access: AccessControl,
 }
@@ -203,6 +205,7 @@ impl grpc::controller_server::Controller for ControllerService {
         check_peer(&request, request.get_ref().broker_id)?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
+        self.rejected_brokers.record_heartbeat(request.broker_id, Instant::now());
         Ok(Response::new(self.beat(request).await.unwrap_or_else(|| HeartbeatReply {
             not_active: Some(self.not_active()),
             ..Default::default()
@@ -283,6 +286,7 @@ impl grpc::controller_server::Controller for ControllerService {
             members,
             zookeeper_connect,
             answered_by: self.id,
+            rejected_brokers: self.rejected_brokers.describe(Instant::now()),
             sought_by_brokers: self.broker_lookups.is_recent(),
             collection: self.collection.id(),
             collects_beyond: self.collection.id().map(|_| Default::default()),

@@ -1,6 +1,7 @@
 //! Submit: decodes commands, passes them to the driver, and encodes their outcomes.
 
 use bytes::Bytes;
+use tokio::time::Instant;
 use tonic::Status;
 
 use grpc::auth::Peer;
@@ -51,6 +52,16 @@ impl ControllerService {
                 }
             }
         }
+        let registration = match &commands[..] {
+            [Command::RegisterBroker(it)] => Some(it.clone()),
+            _ => None,
+        };
+        if let Some(registration) = &registration
+            && let Err(error) = self.rejected_brokers.admit(registration, Instant::now())
+        {
+            let outcomes = vec![codec::encode_outcome(&Err(error)).into()];
+            return Ok(SubmitReply { outcomes, ..Default::default() });
+        }
         self.attach_reports(&published.image, &mut commands).await;
         let build = features::from_wire(request.build);
         let registering: Vec<_> = commands.iter().filter_map(Server::registering).collect();
@@ -71,6 +82,14 @@ impl ControllerService {
                 ));
             }
         };
+        if let Some((broker, outcome)) = registration.zip(outcomes.first()) {
+            self.rejected_brokers.record(&broker, outcome.as_ref().err(), Instant::now());
+            if outcome.is_ok()
+                && let Some(warning) = published.image.shared_address(broker.id, &broker.listeners)
+            {
+                tracing::warn!("{warning}");
+            }
+        }
         for (server, incarnation) in registering {
             // Record which software version the registering server runs. If this controller is no
             // longer active, redirect the server, so that it registers again with the new one.

@@ -27,6 +27,7 @@ pub(crate) fn config(directory: &Path) -> RaftConfig {
         // Small enough to cause several snapshots and purges during the run.
         snapshot_after_entries: 15,
         generation: 1,
+        addresses: Default::default(),
         peer_address_map: Default::default(),
         secret: None,
         tls: None,

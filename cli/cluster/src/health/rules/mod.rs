@@ -12,6 +12,7 @@ use super::{Contact, Health, Reason, Subject, Unchecked};
 use crate::status::{ControllerRole, Status};
 use crate::view::PartitionView;
 
+mod addresses;
 mod brokers;
 mod coordination;
 
@@ -34,6 +35,8 @@ pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &Contr
         rules.ensemble();
         rules.active_controller();
         rules.other_controllers();
+        rules.advertised_addresses();
+        rules.rejected_brokers();
         rules.brokers();
         rules.disks();
         rules.partitions();

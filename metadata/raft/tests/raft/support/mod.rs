@@ -111,7 +111,8 @@ impl Cluster {
         config.directory_id = Uuid::new_v4();
     }
 
-    fn reserve(&mut self, id: i32) -> Voter {
+    /// Gives a controller a new port for its next start.
+    pub(crate) fn reserve(&mut self, id: i32) -> Voter {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         self.listeners.insert(id, listener);
@@ -132,6 +133,7 @@ impl Cluster {
             heartbeat_interval_ms: 150,
             snapshot_after_entries: 10_000,
             generation: 1,
+            addresses: Default::default(),
             peer_address_map: BTreeMap::new(),
             secret: None,
             tls: None,

@@ -1,0 +1,109 @@
+//! Decides which of the shell's `KAFKA_*` variables reach the servers of a local cluster.
+//!
+//! A variable overrides a server's file, but the flags of `janus up` are written to that file. So a
+//! variable that conflicts with a flag is removed, at every later start as well.
+
+use std::path::Path;
+
+use anyhow::Result;
+use config::{Settings, Variable};
+
+use crate::Usage;
+use crate::state::ClusterState;
+
+/// The keys that flags determine, also when they have their default values.
+const KEYS_OF_FLAGS: [(&str, &[&str]); 5] = [
+    ("--mode", &["zookeeper.connect"]),
+    ("--controllers", &["controller.quorum.voters", "controller.quorum.bootstrap.servers"]),
+    ("--brokers", &["node.id", "broker.id", "process.roles"]),
+    ("--data", &["log.dirs", "log.dir"]),
+    ("--port", &["listeners", "controller.listener.names", "janus.metrics.listener"]),
+];
+
+/// The environment of a cluster's servers.
+#[derive(Debug, Default)]
+pub(crate) struct Environment {
+    pub(crate) kept: Vec<(String, String)>,
+    pub(crate) removed: Vec<String>,
+    /// The effect of each variable that concerns servers. Values are omitted: they may be passwords.
+    pub(crate) notes: Vec<String>,
+}
+
+impl Environment {
+    pub(crate) fn of(cluster: &ClusterState) -> Self {
+        Self::new(cluster, config::environment())
+    }
+
+    fn new(cluster: &ClusterState, variables: impl Iterator<Item = (String, String)>) -> Self {
+        let Self { mut kept, mut removed, mut notes } = Self::default();
+        for (name, value) in variables {
+            let (is_kept, effect) = match Variable::named(&name) {
+                Variable::Key(key) => match conflicting_flag(cluster, &key) {
+                    Some(flag) => (false, Some(format!("is ignored: {flag} takes precedence"))),
+                    None => (true, Some(format!("sets {key}"))),
+                },
+                Variable::OfImage => {
+                    (false, Some("is ignored: use --secure or --set for security settings".into()))
+                }
+                Variable::Misspelled(warning) => (true, Some(format!("has no effect: {warning}"))),
+                Variable::Unrelated => (true, None),
+            };
+            notes.extend(effect.map(|effect| format!("environment variable {name} {effect}")));
+            if is_kept { kept.push((name, value)) } else { removed.push(name) }
+        }
+        notes.sort();
+        Self { kept, removed, notes }
+    }
+
+    /// The settings that a server reads from `file` and this environment.
+    pub(crate) fn load(self, file: &Path) -> Result<Settings> {
+        Settings::load(file, &[], self.kept.into_iter())
+            .map_err(|errors| Usage::new(errors.to_string()).into())
+    }
+}
+
+fn conflicting_flag(cluster: &ClusterState, key: &str) -> Option<String> {
+    if let Some(set) = cluster.set_keys.iter().find(|it| overrides(key, it)) {
+        return Some(format!("--set {set}"));
+    }
+    let mut secured = cluster.security.iter().flat_map(|files| files.local_settings());
+    if secured.any(|(it, _)| overrides(key, it)) {
+        return Some("--secure".into());
+    }
+    KEYS_OF_FLAGS.iter().find(|(_, keys)| keys.contains(&key)).map(|(flag, _)| (*flag).into())
+}
+
+/// Whether `key` is the setting `other`, possibly in another unit or for one listener.
+fn overrides(key: &str, other: &str) -> bool {
+    without_unit(key) == without_unit(other)
+        || config::listener_key(key).is_some_and(|(_, it)| it.name == other)
+}
+
+fn without_unit(key: &str) -> &str {
+    [".ms", ".minutes", ".hours"].iter().find_map(|unit| key.strip_suffix(unit)).unwrap_or(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Mode;
+
+    #[test]
+    fn a_flag_beats_every_spelling_of_its_setting() {
+        let mut cluster = ClusterState::new("id".into(), Mode::Raft, Vec::new());
+        cluster.set_keys = ["log.retention.hours", "ssl.client.auth"].map(Into::into).into();
+        let removed = [
+            "KAFKA_LOG_RETENTION_HOURS",
+            "KAFKA_CFG_LOG_RETENTION_MS",
+            "KAFKA_LISTENER_NAME_CLIENT_SSL_CLIENT_AUTH",
+            "KAFKA_ZOOKEEPER_CONNECT",
+            "KAFKA_BROKER_ID",
+            "KAFKA_TLS_ENABLED",
+        ];
+        let names = removed.into_iter().chain(["KAFKA_LOG_RETENTION_BYTES", "KAFKA_HOME"]);
+        let environment = Environment::new(&cluster, names.map(|it| (it.into(), "hunter2".into())));
+        assert_eq!(environment.removed, removed);
+        assert_eq!((environment.kept.len(), environment.notes.len()), (2, removed.len() + 1));
+        assert!(!environment.notes.concat().contains("hunter2"));
+    }
+}

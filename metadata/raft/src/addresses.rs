@@ -1,0 +1,122 @@
+//! Follows voters to new addresses.
+//!
+//! The membership stores an address for each voter, but changing it needs a quorum, which needs
+//! working addresses. So each controller uses the first of these at which the voter responds:
+//!
+//! 1. the voter's entry in this controller's `controller.quorum.voters`,
+//! 2. the stored address,
+//! 3. the address that the voter announced in a Hello request.
+//!
+//! The leader then stores that address. A wrong address is harmless, because every frame names the
+//! cluster, node and directory of its receiver. While all addresses agree, nothing is sent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::address::{is_loopback, is_wildcard};
+use config::parse_host_port;
+use futures::future::join_all;
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::timeout;
+
+use crate::config::Addresses;
+use crate::joint_consensus::CHANGE_TIMEOUT;
+use crate::peer::Links;
+use crate::types::{Member, Membership, NodeKey, Raft};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct AddressTracker {
+    pub raft: Raft,
+    pub links: Arc<Links>,
+    pub configured: Addresses,
+}
+
+impl AddressTracker {
+    /// Never returns.
+    pub(crate) async fn run(self) {
+        loop {
+            let members = self.raft.metrics().borrow_watched().membership_config.clone();
+            self.links.routes.retain(|key| members.get_node(key).is_some());
+            let direct = members.nodes().filter(|(key, _)| !self.links.is_overridden(key.id));
+            let searches = direct.map(|(key, node)| self.locate(&members, *key, &node.endpoint));
+            let moved = join_all(searches).await.into_iter().flatten().collect();
+            self.store(&members, moved).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Updates the route to a member. Returns the member if it has moved.
+    async fn locate(
+        &self,
+        members: &Membership,
+        key: NodeKey,
+        stored: &str,
+    ) -> Option<(NodeKey, Member)> {
+        let candidates = self.candidates(members, key, stored);
+        self.links.routes.restrict(key, &candidates, stored);
+        let own = members.get_node(&self.links.identity.key).zip(self.configured.own.as_ref());
+        let must_announce = own.is_some_and(|(node, own)| node.endpoint != *own);
+        if candidates == [stored] && !must_announce {
+            return None;
+        }
+        let Some(first) = self.first_responding(key, &candidates).await else {
+            // Such an address may lead to any controller, so it serves only for the announcement.
+            self.first_responding(key, &self.configured.bootstrap_servers).await;
+            return None;
+        };
+        // A member that has just started may have missed the requests to its better addresses.
+        let best = self.first_responding(key, &candidates[..first]).await.unwrap_or(first);
+        let endpoint = candidates[best].clone();
+        self.links.routes.set(key, &endpoint);
+        (endpoint != stored).then_some((key, Member { endpoint }))
+    }
+
+    /// The addresses to try, the best one first.
+    fn candidates(&self, members: &Membership, key: NodeKey, stored: &str) -> Vec<String> {
+        let is_me = key == self.links.identity.key;
+        let announced =
+            if is_me { self.configured.own.clone() } else { self.links.routes.announced(key) };
+        let all = [self.configured.voters.get(&key.id).cloned(), Some(stored.into()), announced];
+        let mut candidates = Vec::from_iter(all.into_iter().flatten());
+        // A controller reaches itself at addresses that are useless to other machines.
+        let is_distributed =
+            members.nodes().any(|(it, node)| *it != key && !is_loopback(host(&node.endpoint)));
+        candidates.retain(|it| {
+            !(is_wildcard(host(it)) || is_me && is_distributed && is_loopback(host(it)))
+        });
+        candidates.dedup();
+        candidates
+    }
+
+    async fn first_responding(&self, key: NodeKey, addresses: &[String]) -> Option<usize> {
+        let own = self.configured.own.as_deref();
+        let responses = join_all(addresses.iter().map(|it| self.links.announce(key, it, own)));
+        responses.await.into_iter().position(|responded| responded)
+    }
+
+    /// On the leader, writes new addresses to the membership, unless that is being changed.
+    async fn store(&self, members: &Membership, moved: BTreeMap<NodeKey, Member>) {
+        let now = self.raft.metrics().borrow_watched().clone();
+        if moved.is_empty()
+            || now.current_leader != Some(self.links.identity.key)
+            || now.membership_config.log_id() != members.log_id()
+            || members.get_joint_config().len() > 1
+        {
+            return;
+        }
+        let change = self.raft.change_membership(ChangeMembers::SetNodes(moved.clone()), true);
+        // The next check repeats a change that failed.
+        if let Ok(Ok(_)) = timeout(CHANGE_TIMEOUT, change).await {
+            for (key, Member { endpoint }) in moved {
+                tracing::info!("Changed the address of controller {} to {endpoint}", key.id);
+            }
+        }
+    }
+}
+
+fn host(endpoint: &str) -> &str {
+    parse_host_port(endpoint).map_or("", |(host, _)| host)
+}

@@ -1,0 +1,72 @@
+//! The address at which this controller currently reaches each member. `addresses` maintains it.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::types::NodeKey;
+
+/// The longest DNS name with a port.
+const ENDPOINT_BYTES_MAX: usize = 260;
+
+/// Has at most one entry for each member.
+#[derive(Default)]
+pub(crate) struct Routes(Mutex<BTreeMap<NodeKey, Route>>);
+
+#[derive(Default)]
+struct Route {
+    address: Option<String>,
+    /// The address that the member advertises, which may be unreachable from here.
+    announced: Option<String>,
+    failing_since: Option<Instant>,
+}
+
+impl Routes {
+    pub(crate) fn get(&self, key: NodeKey) -> Option<String> {
+        self.lock().get(&key)?.address.clone()
+    }
+
+    pub(crate) fn set(&self, key: NodeKey, address: &str) {
+        self.lock().entry(key).or_default().address = Some(address.into());
+    }
+
+    /// Returns to the `stored` address unless the current one is among the `candidates`.
+    pub(crate) fn restrict(&self, key: NodeKey, candidates: &[String], stored: &str) {
+        if self.get(key).is_none_or(|it| !candidates.contains(&it)) {
+            self.set(key, stored);
+        }
+    }
+
+    pub(crate) fn retain(&self, is_member: impl Fn(&NodeKey) -> bool) {
+        self.lock().retain(|key, _| is_member(key));
+    }
+
+    pub(crate) fn announced(&self, key: NodeKey) -> Option<String> {
+        self.lock().get(&key)?.announced.clone()
+    }
+
+    /// Ignores controllers that are not members.
+    pub(crate) fn record_announcement(&self, key: NodeKey, endpoint: String) {
+        if endpoint.len() <= ENDPOINT_BYTES_MAX
+            && config::parse_host_port(&endpoint).is_some()
+            && let Some(route) = self.lock().get_mut(&key)
+        {
+            route.announced = Some(endpoint);
+        }
+    }
+
+    /// Returns for how long all calls to the member have failed.
+    pub(crate) fn record_failure(&self, key: NodeKey) -> Duration {
+        self.lock().entry(key).or_default().failing_since.get_or_insert_with(Instant::now).elapsed()
+    }
+
+    pub(crate) fn record_response(&self, key: NodeKey) {
+        self.lock().entry(key).or_default().failing_since = None;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeKey, Route>> {
+        self.0.lock().expect("nothing panics while holding it")
+    }
+}
