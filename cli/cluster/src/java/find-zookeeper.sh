@@ -9,7 +9,7 @@ java_at() {
     [ -f "$1" ] && [ -x "$1" ] || return 1
     # The unit hides home and temporary directories, and systemd interprets other characters.
     for path in "$1" "$(readlink -f "$1")"; do
-        case ${path#"$root"} in /home/* | /root/* | /tmp/* | /var/tmp/* | [!/]* | *[!A-Za-z0-9/._+:-]*)
+        case ${path#"$root"/} in "$path" | home/* | root/* | tmp/* | var/tmp/* | *[!A-Za-z0-9/._+:-]*)
             echo "skipping $1, which the ZooKeeper service cannot use" >&2
             return 1
             ;;
