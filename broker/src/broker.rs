@@ -34,6 +34,8 @@ pub struct Options {
     pub connections_max_idle: Duration,
     /// `socket.request.max.bytes`
     pub request_bytes_max: usize,
+    /// `janus.request.max.elements`
+    pub request_elements_max: usize,
     /// `fetch.max.bytes`
     pub fetch_bytes_max: usize,
     /// `auto.create.topics.enable`
@@ -53,6 +55,7 @@ impl Options {
             guard,
             connections_max_idle: idle_ms.map_or(NEVER, Duration::from_millis).min(NEVER),
             request_bytes_max: settings.i32("socket.request.max.bytes").max(1) as usize,
+            request_elements_max: settings.i32("janus.request.max.elements") as usize,
             fetch_bytes_max: settings.i32("fetch.max.bytes").max(0) as usize,
             auto_create_topics: settings.bool("auto.create.topics.enable"),
             follower_fetching: selects_by_rack(settings),

@@ -18,6 +18,16 @@ pub const RESPONSE_BYTES_UNDER_PRESSURE: usize = 1 << 20;
 /// the other half.
 pub const LARGE_REQUEST_BYTES: usize = 2 << 20;
 
+/// A request with at most this many elements is served even under memory pressure.
+pub const ORDINARY_REQUEST_ELEMENTS: usize = 10_000;
+
+/// The limit on partitions in the fetch sessions of all clients.
+pub const SESSION_PARTITIONS: usize = 250_000;
+
+/// A client's fetch session is closed if more of its partitions fail in one fetch. These may be
+/// denied or nonexistent, so the size of the cluster does not limit them.
+pub const SESSION_FAILED_PARTITIONS: usize = 32;
+
 /// While other requests wait for memory, a request that holds some must arrive in full, or at no
 /// less than this many bytes per [`SLOW_REQUEST_TIME`].
 pub const SLOW_REQUEST_BYTES: usize = 1 << 20;

@@ -26,7 +26,7 @@ use crate::limits::{
 pub struct Memory {
     ordinary: Pool,
     large: Pool,
-    unsent: AtomicUsize,
+    unsent: Arc<AtomicUsize>,
     /// `janus.queued.max.response.bytes`
     response_bytes_max: usize,
 }
@@ -46,7 +46,7 @@ impl Memory {
         Self {
             ordinary: Pool::new(half),
             large: Pool::new(half),
-            unsent: AtomicUsize::new(0),
+            unsent: Arc::default(),
             response_bytes_max,
         }
     }
@@ -68,9 +68,17 @@ impl Memory {
         self.unsent.fetch_sub(bytes, Relaxed);
     }
 
+    /// Counts a response that is yet to be built. It is admitted if it fits, or if at most half
+    /// of the memory is in use.
+    pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
+        let used = self.unsent.fetch_add(bytes, Relaxed);
+        let charge = Charge { unsent: self.unsent.clone(), bytes };
+        (used + bytes.min(self.response_bytes_max / 2) <= self.response_bytes_max).then_some(charge)
+    }
+
     /// Whether the unsent responses of all connections have reached
     /// `janus.queued.max.response.bytes`.
-    fn is_under_pressure(&self) -> bool {
+    pub fn is_under_pressure(&self) -> bool {
         self.unsent.load(Relaxed) >= self.response_bytes_max
     }
 
@@ -90,6 +98,18 @@ impl Memory {
         } else {
             configured
         }
+    }
+}
+
+/// A share of `janus.queued.max.response.bytes`, which is released on drop.
+pub struct Charge {
+    unsent: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.unsent.fetch_sub(self.bytes, Relaxed);
     }
 }
 

@@ -1,31 +1,87 @@
 //! The time for which a connection is muted because its client exceeded a quota.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use security::QuotaKey;
 
 use crate::clock::monotonic_ms;
 
-/// The time until which a connection is muted, or 0 if it never was. Clones share the value.
+/// The throttle times of one connection. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Throttle(Arc<AtomicI64>);
+pub struct Throttle(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// The end of the longest violation, or 0 if the connection was never muted.
+    until_ms: AtomicI64,
+    violations: Mutex<BTreeMap<QuotaKey, Violation>>,
+}
+
+#[derive(Debug)]
+struct Violation {
+    client_id: String,
+    /// The quota from which `until_ms` was computed. The controller does not report it.
+    rate: Option<f64>,
+    until_ms: i64,
+}
 
 impl Throttle {
     /// Mutes the connection for at least `time` from now, rounded down to milliseconds.
-    pub fn extend(&self, time: Duration) {
+    pub fn extend(&self, key: QuotaKey, client_id: &str, rate: Option<f64>, time: Duration) {
         let time_ms = i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
-        if time_ms > 0 {
-            self.0.fetch_max(monotonic_ms() + i64::from(time_ms), Ordering::Relaxed);
+        if time_ms == 0 {
+            return;
+        }
+        let (until_ms, mut violations) = (monotonic_ms() + i64::from(time_ms), self.violations());
+        if violations.get(&key).is_none_or(|it| it.until_ms < until_ms) {
+            violations.insert(key, Violation { client_id: client_id.into(), rate, until_ms });
+            self.0.until_ms.fetch_max(until_ms, Ordering::Relaxed);
         }
     }
 
+    /// Applies the current quotas, by key and client id. A lower one does not extend the time.
+    pub fn review(&self, quota: impl Fn(QuotaKey, &str) -> Option<f64>) {
+        let (now_ms, mut violations) = (monotonic_ms(), self.violations());
+        for (key, violation) in violations.iter_mut().filter(|(_, it)| it.until_ms > now_ms) {
+            let rate = quota(*key, &violation.client_id);
+            let share = rate.map_or(0.0, |new| (violation.rate.unwrap_or(new) / new).min(1.0));
+            violation.until_ms = now_ms + ((violation.until_ms - now_ms) as f64 * share) as i64;
+            violation.rate = rate;
+        }
+        let until_ms = violations.values().map(|it| it.until_ms).max();
+        self.0.until_ms.store(until_ms.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    fn violations(&self) -> MutexGuard<'_, BTreeMap<QuotaKey, Violation>> {
+        self.0.violations.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub fn was_ever_muted(&self) -> bool {
-        self.0.load(Ordering::Relaxed) != 0
+        self.0.until_ms.load(Ordering::Relaxed) != 0
     }
 
     pub fn remaining(&self) -> Option<Duration> {
-        let remaining_ms =
-            self.was_ever_muted().then(|| self.0.load(Ordering::Relaxed) - monotonic_ms())?;
+        let remaining_ms = self
+            .was_ever_muted()
+            .then(|| self.0.until_ms.load(Ordering::Relaxed) - monotonic_ms())?;
         (remaining_ms > 0).then(|| Duration::from_millis(remaining_ms.unsigned_abs()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_throttle_time_follows_its_own_quota() {
+        let (throttle, key) = (Throttle::default(), QuotaKey::ProducerByteRate);
+        throttle.extend(key, "app", Some(10.0), Duration::from_secs(8 * 3600));
+        for (rate, hours) in [(Some(10.0), 8), (Some(40.0), 2), (Some(1.0), 2), (None, 0)] {
+            throttle.review(|asked, client_id| rate.filter(|_| (asked, client_id) == (key, "app")));
+            assert_eq!(throttle.remaining().unwrap_or_default().as_secs().div_ceil(3600), hours);
+        }
     }
 }

@@ -1,12 +1,14 @@
 //! Token buckets that can go into debt: work is admitted first, and the client then waits until it is paid for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Clients choose their ids, so further keys share one bucket.
 const BUCKETS_MAX: usize = 100_000;
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
+/// Usage is forgotten in this many steps per [`Limit::retention`].
+const SAMPLES: u32 = 11;
 /// The longest throttle time that the protocol can carry.
 const DEBT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 
@@ -17,12 +19,19 @@ pub struct Limit {
     pub burst: Duration,
     /// Debt that would take longer to repay is dropped.
     pub debt_max: Duration,
+    /// Usage that is older than this causes no debt.
+    pub retention: Option<Duration>,
 }
 
 impl Limit {
     pub const fn new(per_second: f64, burst: Duration) -> Self {
         // Kafka's znodes may contain a rate of 0, and the arithmetic needs a finite, positive one.
-        Self { per_second: per_second.clamp(1e-6, 1e18), burst, debt_max: DEBT_MAX }
+        Self {
+            per_second: per_second.clamp(1e-6, 1e18),
+            burst,
+            debt_max: DEBT_MAX,
+            retention: None,
+        }
     }
 
     /// The tokens in a full bucket.
@@ -37,6 +46,8 @@ struct Bucket {
     /// The tokens that are missing from a full bucket.
     used: f64,
     updated: Duration,
+    /// The usage within the retention time: when each sample began, and its tokens.
+    samples: VecDeque<(Duration, f64)>,
 }
 
 impl Bucket {
@@ -44,11 +55,24 @@ impl Bucket {
         let elapsed = now.saturating_sub(self.updated);
         self.used = (self.used - elapsed.as_secs_f64() * self.limit.per_second).max(0.0);
         self.updated += elapsed;
+        if let Some(retention) = self.limit.retention {
+            self.samples.retain(|(began, _)| *began + retention > now);
+            self.used =
+                self.used.min(self.samples.iter().fold(0.0, |sum, (_, tokens)| sum + tokens));
+        }
     }
 
     /// Returns the time until the debt is repaid.
     fn charge(&mut self, amount: f64) -> Duration {
-        let Limit { per_second, burst, debt_max } = self.limit;
+        let Limit { per_second, burst, debt_max, retention } = self.limit;
+        if let Some(retention) = retention {
+            match self.samples.back_mut() {
+                Some((began, tokens)) if self.updated < *began + retention / SAMPLES => {
+                    *tokens += amount
+                }
+                _ => self.samples.push_back((self.updated, amount)),
+            }
+        }
         self.used = (self.used + amount).min(per_second * (burst + debt_max).as_secs_f64());
         Duration::from_secs_f64(self.used / per_second).saturating_sub(burst)
     }
@@ -113,7 +137,7 @@ impl<K: Ord + Clone> TokenBuckets<K> {
                 bucket.used > 0.0
             });
         }
-        let full = Bucket { limit, used: 0.0, updated: now };
+        let full = Bucket { limit, used: 0.0, updated: now, samples: VecDeque::new() };
         let bucket = match state.buckets.len() < BUCKETS_MAX || state.buckets.contains_key(key) {
             true => state.buckets.entry(key.clone()).or_insert(full),
             false => state.overflow.get_or_insert(full),

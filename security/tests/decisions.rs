@@ -225,3 +225,14 @@ fn a_credential_survives_text_and_is_hidden_from_logs() {
         assert_eq!(ScramCredential::decode(&credential.encode()), Ok(credential));
     }
 }
+
+#[test]
+fn debt_is_forgotten_after_the_retention_time_although_the_client_stays_active() {
+    let limit = Limit { retention: Some(SECOND * 11), ..Limit::new(20_000.0, SECOND) };
+    let buckets = TokenBuckets::default();
+    assert_eq!(buckets.charge(&(), limit, 3_600_000.0, SECOND), SECOND * 179);
+    for second in 2..30 {
+        let debt = buckets.charge(&(), limit, 500.0, SECOND * second);
+        assert_eq!(debt.is_zero(), second >= 12, "{second}");
+    }
+}

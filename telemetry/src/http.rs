@@ -1,10 +1,10 @@
 //! Serves `/metrics`, `/events`, `/healthz`, `/readyz`, `/in-sync` and `/can-stop` over HTTP/1.1.
 //!
 //! The number of connections, the request size and the duration of an exchange are bounded. A connection is
-//! closed after one response.
+//! closed after one response. New connections evict silent ones, and health probes never wait for scrapes.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -13,17 +13,25 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use tokio::net::TcpListener;
+use tls::{Handshake, Handshakes};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use crate::{Page, events};
 
-/// More wait in the kernel's queue.
-const CONNECTIONS_MAX: usize = 8;
+/// The limit on connections that are not being served a page. A new one evicts the oldest.
+const PENDING_MAX: usize = 1_024;
+const GRACE_PERIOD: Duration = Duration::from_millis(10);
+/// The limit on concurrent requests other than probes, whose responses can be large or slow.
+const PAGES_MAX: usize = 8;
+const PROBES: [&str; 3] = ["/healthz", "/readyz", "/in-sync"];
 /// Request line and headers.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 /// A whole exchange.
@@ -64,10 +72,12 @@ pub struct Endpoint {
 /// Serves until the task is dropped.
 pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
     let Endpoint { listener, tls, extra_metrics } = endpoint;
-    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let capacity =
+        (procinfo::open_file_limit().unwrap_or(usize::MAX) / 32).clamp(PAGES_MAX, PENDING_MAX);
+    let mut slots = Handshakes::new(capacity, EXCHANGE_DEADLINE).with_grace_period(GRACE_PERIOD);
+    let pages = Arc::new(Semaphore::new(PAGES_MAX));
     let router = router(observed, extra_metrics);
     loop {
-        let permit = connections.clone().acquire_owned().await.expect("never closed");
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
@@ -76,30 +86,51 @@ pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
                 continue;
             }
         };
-        let service = TowerToHyperService::new(router.clone());
-        let tls = tls.clone();
+        let slot = slots.begin().await;
+        let exchange = exchange(stream, slot, tls.clone(), router.clone(), pages.clone());
         tokio::spawn(async move {
-            let exchange = async {
-                let stream = match tls {
-                    Some(tls) => tls.accept(stream).await?,
-                    None => stream.into(),
-                };
-                http1::Builder::new()
-                    .keep_alive(false)
-                    .half_close(true)
-                    .title_case_headers(true)
-                    .max_buf_size(REQUEST_BYTES_MAX)
-                    .serve_connection(TokioIo::new(stream), service)
-                    .await
-                    .map_err(std::io::Error::other)
-            };
             match timeout(EXCHANGE_DEADLINE, exchange).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!("Metrics request failed: {error}"),
                 Err(_) => tracing::debug!("Metrics request timed out"),
             }
-            drop(permit);
         });
+    }
+}
+
+/// Serves one request. The connection can be evicted unless it holds one of the `pages`.
+async fn exchange(
+    socket: TcpStream,
+    slot: Handshake,
+    tls: Option<tls::Acceptor>,
+    router: Router,
+    pages: Arc<Semaphore>,
+) -> std::io::Result<()> {
+    let (router, pages, permit) = (&TowerToHyperService::new(router), &pages, &OnceLock::new());
+    let service = service_fn(move |request: Request<Incoming>| async move {
+        if !PROBES.contains(&request.uri().path()) {
+            permit.set(pages.clone().acquire_owned().await).ok();
+        }
+        router.call(request).await
+    });
+    let served = async {
+        let stream = match tls {
+            Some(tls) => tls.accept(socket).await?,
+            None => socket.into(),
+        };
+        http1::Builder::new()
+            .keep_alive(false)
+            .half_close(true)
+            .title_case_headers(true)
+            .max_buf_size(REQUEST_BYTES_MAX)
+            .serve_connection(TokioIo::new(stream), service)
+            .await
+            .map_err(std::io::Error::other)
+    };
+    tokio::select! {
+        biased;
+        served = served => served,
+        (error, None) = async { (slot.await, permit.get()) } => Err(error),
     }
 }
 
@@ -176,7 +207,6 @@ async fn can_stop(State(site): State<Site>, uri: Uri) -> (StatusCode, String) {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
 
     use super::*;
 

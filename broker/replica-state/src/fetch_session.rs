@@ -73,6 +73,7 @@ pub struct Session<K, T> {
     entries: BTreeMap<u32, Entry<K, T>>,
     by_key: HashMap<K, u32>,
     next_index: u32,
+    peak_len: usize,
     /// Counts the calls of [`Session::candidates`].
     round: u64,
     left_out: VecDeque<u32>,
@@ -86,6 +87,7 @@ impl<K, T> Default for Session<K, T> {
             entries: BTreeMap::new(),
             by_key: HashMap::new(),
             next_index: 0,
+            peak_len: 0,
             round: 0,
             left_out: VecDeque::new(),
             hot: VecDeque::new(),
@@ -116,6 +118,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         };
         self.entries.insert(index, entry);
         self.by_key.insert(key, index);
+        self.peak_len = self.peak_len.max(self.entries.len());
         self.hot.push_back(index);
         Some(index)
     }
@@ -132,6 +135,8 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         let mut candidates: Vec<u32> = std::mem::take(&mut self.left_out).into();
         candidates.extend(moved);
         candidates.extend(self.hot.drain(..));
+        // A request may have named one partition many times.
+        self.hot.shrink_to(4 * self.peak_len);
         candidates.retain(|index| {
             let entry = self.entries.get_mut(index).filter(|it| !it.is_suspended);
             entry.is_some_and(|it| std::mem::replace(&mut it.round, self.round) != self.round)
@@ -156,6 +161,11 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
 
     pub fn entry(&mut self, index: u32) -> Option<&mut Entry<K, T>> {
         self.entries.get_mut(&index)
+    }
+
+    /// The most partitions that the session has had, which determines its memory.
+    pub fn peak_len(&self) -> usize {
+        self.peak_len
     }
 
     pub fn indexes(&self) -> impl Iterator<Item = u32> {

@@ -5,12 +5,16 @@ use std::collections::HashMap;
 /// A session used within this time is not evicted for another one of its kind (Kafka's
 /// `min.incremental.fetch.session.eviction.ms`).
 const EVICTION_MIN_MS: i64 = 120_000;
+/// A client's session is removed after this time without a fetch.
+const IDLE_MAX_MS: i64 = 300_000;
 
 /// Sessions by id, at most `max.incremental.fetch.session.cache.slots`. The limit may be exceeded
 /// briefly when many readers create sessions at the same time.
 #[derive(Debug)]
 pub struct SessionCache<S> {
     slots_max: usize,
+    /// How many more partitions the sessions of clients may have.
+    free_partitions: usize,
     next_id: i32,
     slots: HashMap<i32, Slot<S>>,
 }
@@ -22,12 +26,19 @@ struct Slot<S> {
     /// session.
     follower: bool,
     last_used_ms: i64,
+    /// Its share of the partitions of all clients.
+    partitions: usize,
 }
 
 impl<S: Clone> SessionCache<S> {
     /// `seed` is random: the ids of an earlier run must not be valid by accident.
-    pub fn new(slots_max: usize, seed: i32) -> Self {
-        Self { slots_max, next_id: seed & 0x3fff_ffff, slots: HashMap::new() }
+    pub fn new(slots_max: usize, partitions_max: usize, seed: i32) -> Self {
+        Self {
+            slots_max,
+            free_partitions: partitions_max,
+            next_id: seed & 0x3fff_ffff,
+            slots: HashMap::new(),
+        }
     }
 
     /// Returns an id for a new session, evicting others if necessary. `None` if the cache is full
@@ -40,7 +51,7 @@ impl<S: Clone> SessionCache<S> {
             let candidates = self.slots.iter().filter(|(_, slot)| evictable(slot));
             let oldest = candidates.min_by_key(|(id, slot)| (slot.last_used_ms, **id));
             let oldest = oldest.map(|(id, _)| *id)?;
-            self.slots.remove(&oldest);
+            self.remove(oldest);
         }
         loop {
             self.next_id = self.next_id.wrapping_add(1) & i32::MAX;
@@ -51,7 +62,7 @@ impl<S: Clone> SessionCache<S> {
     }
 
     pub fn insert(&mut self, id: i32, session: S, follower: bool, now_ms: i64) {
-        self.slots.insert(id, Slot { session, follower, last_used_ms: now_ms });
+        self.slots.insert(id, Slot { session, follower, last_used_ms: now_ms, partitions: 0 });
     }
 
     pub fn get(&mut self, id: i32, now_ms: i64) -> Option<S> {
@@ -61,6 +72,42 @@ impl<S: Clone> SessionCache<S> {
     }
 
     pub fn remove(&mut self, id: i32) {
-        self.slots.remove(&id);
+        self.free_partitions += self.slots.remove(&id).map_or(0, |slot| slot.partitions);
+    }
+
+    /// Records the size of a client's session. Removes it and returns false if it does not fit.
+    pub fn resize(&mut self, id: i32, partitions: usize) -> bool {
+        let Some(slot) = self.slots.get_mut(&id) else { return false };
+        let Some(free) = (self.free_partitions + slot.partitions).checked_sub(partitions) else {
+            self.remove(id);
+            return false;
+        };
+        (self.free_partitions, slot.partitions) = (free, partitions);
+        true
+    }
+
+    /// Removes the idle sessions of clients.
+    pub fn expire(&mut self, now_ms: i64) {
+        let idle = self
+            .slots
+            .extract_if(|_, slot| !slot.follower && now_ms - slot.last_used_ms > IDLE_MAX_MS);
+        self.free_partitions += idle.map(|(_, slot)| slot.partitions).sum::<usize>();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_share_a_budget_that_idle_sessions_give_back() {
+        let mut cache = SessionCache::new(10, 100, 0);
+        (1..=3).for_each(|id| cache.insert(id, (), id == 3, 0));
+        assert!(cache.resize(1, 60) && cache.resize(2, 40));
+        assert!(!cache.resize(2, 41) && cache.get(2, 0).is_none());
+        cache.insert(4, (), false, IDLE_MAX_MS);
+        cache.expire(IDLE_MAX_MS + 1);
+        assert!(cache.resize(4, 100));
+        assert_eq!([1, 3].map(|id| cache.get(id, 0)), [None, Some(())], "the follower's stays");
     }
 }

@@ -1,19 +1,24 @@
 //! The client or broker at the other end of a connection.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use kafka::Str;
 use metadata::BrokerId;
-use security::Principal;
+use security::{Principal, Quotas, resolve_quota};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::rejected_batches::RejectedBatches;
+use crate::clock::monotonic_ms;
 use crate::throttle::Throttle;
 
 /// A longer client id is accepted, but truncated to this length.
 const CLIENT_ID_BYTES_MAX: usize = 512;
+
+const NEVER: i64 = i64::MAX;
 
 static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
 
@@ -30,6 +35,8 @@ pub struct Caller {
     client_id: OnceLock<Str>,
     principal: OnceLock<Principal>,
     broker: OnceLock<BrokerId>,
+    /// When the SASL session expires, on the monotonic clock.
+    session_end_ms: AtomicI64,
     /// Only the connection's task takes this lock.
     rejected_batches: Mutex<RejectedBatches>,
 }
@@ -44,6 +51,7 @@ impl Caller {
             client_id: OnceLock::new(),
             principal: OnceLock::new(),
             broker: OnceLock::new(),
+            session_end_ms: AtomicI64::new(NEVER),
             rejected_batches: Mutex::default(),
         }
     }
@@ -79,6 +87,30 @@ impl Caller {
     /// on this connection.
     pub fn authenticate_broker(&self, id: BrokerId) -> bool {
         self.broker.set(id).is_ok()
+    }
+
+    /// Starts or renews the SASL session. Without a lifetime, it does not expire.
+    pub fn start_session(&self, lifetime_ms: Option<i64>) {
+        let end_ms =
+            lifetime_ms.map_or(NEVER, |ms| monotonic_ms().saturating_add(ms).min(NEVER - 1));
+        self.session_end_ms.store(end_ms, Ordering::Relaxed);
+    }
+
+    /// `None` if the session does not expire.
+    pub fn session_time_left(&self) -> Option<Duration> {
+        let end_ms = self.session_end_ms.load(Ordering::Relaxed);
+        (end_ms != NEVER)
+            .then(|| Duration::from_millis((end_ms - monotonic_ms()).max(0).unsigned_abs()))
+    }
+
+    pub fn has_session_expired(&self) -> bool {
+        self.session_time_left() == Some(Duration::ZERO)
+    }
+
+    /// Shortens the throttle time if the quota that caused it was raised or removed.
+    pub fn review_throttle(&self, quotas: &Quotas) {
+        let user = self.principal().name();
+        self.throttle.review(|key, client_id| Some(resolve_quota(quotas, key, user, client_id)?.1));
     }
 
     /// The end of the throttle time, during which no further requests are dispatched.

@@ -11,6 +11,10 @@ use super::caller::Caller;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::Requester;
+use crate::limits::SHARED_FRAME_BYTES;
+
+/// How often a waiting request that holds memory checks whether others need it.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The broker, the caller and the header fields of one request.
 #[derive(Clone)]
@@ -20,9 +24,31 @@ pub(super) struct Context {
     pub(super) api: ApiKey,
     pub(super) version: i16,
     pub(super) client_id: Str,
+    pub(super) request_bytes: usize,
 }
 
 impl Context {
+    /// Resolves when a wait whose length the client chose must end: its session has expired, or
+    /// other requests need the memory that this one holds.
+    pub(super) async fn must_stop_waiting(&self) {
+        let memory = &self.broker.memory;
+        let holds_memory =
+            self.request_bytes > SHARED_FRAME_BYTES && self.caller.broker().is_none();
+        while !self.caller.has_session_expired() {
+            let checks =
+                [self.caller.session_time_left(), holds_memory.then_some(MEMORY_CHECK_INTERVAL)];
+            match checks.into_iter().flatten().min() {
+                Some(time) => tokio::time::sleep(time).await,
+                None => std::future::pending().await,
+            }
+            if holds_memory
+                && (memory.has_waiters(self.request_bytes) || memory.is_under_pressure())
+            {
+                return;
+            }
+        }
+    }
+
     /// The client's identity, which the controller uses for authorization, quotas and logging.
     pub(super) fn requester(&self) -> Requester {
         let Client { principal, address, id } = self.client();

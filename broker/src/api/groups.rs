@@ -8,6 +8,10 @@ use kafka::ErrorCode;
 use kafka::messages::*;
 
 use super::Context;
+use super::budget::limit_repetitions;
+
+/// Each filter of ListGroups is compared with every group. Fewer than 20 values have a meaning.
+const LIST_FILTERS_MAX: usize = 100;
 
 /// Unwraps a coordinator reply. A reply type that does not match the request is a bug in the
 /// coordinator.
@@ -64,8 +68,9 @@ pub(super) async fn offset_commit(
 
 pub(super) async fn offset_fetch(
     context: Context,
-    request: OffsetFetchRequest,
+    mut request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
+    limit_repetitions(&mut request.groups, |it| it.group_id.clone());
     let image = context.broker.image();
     // An unknown topic that is requested by name has no offsets, which is not an error.
     let find = |_: &Name, name: &str, id: Uuid| match resolve(&image, name, id) {
@@ -119,8 +124,9 @@ pub(super) async fn delete_groups(
 
 pub(super) async fn describe_groups(
     context: Context,
-    request: DescribeGroupsRequest,
+    mut request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
+    limit_repetitions(&mut request.groups, Clone::clone);
     let mut groups = Vec::new();
     for (_, ids) in context.broker.groups.by_shard(wire::described_group_ids(&request)) {
         let Some(first) = ids.first().cloned() else { continue };
@@ -144,6 +150,10 @@ pub(super) async fn list_groups(
     context: Context,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
+    if request.states_filter.len() + request.types_filter.len() > LIST_FILTERS_MAX {
+        let error_code = ErrorCode::InvalidRequest.code();
+        return ListGroupsResponse { error_code, ..Default::default() };
+    }
     let query = Request::ListGroups(wire::list_groups(&request));
     let mut listed = Vec::new();
     let mut problem = None;

@@ -7,6 +7,7 @@ use kafka::{ErrorCode, Str};
 use metadata::{ClusterImage, ConfigResource};
 
 use super::Context;
+use super::budget::limit_repetitions;
 use super::config_resource::ResourceType;
 
 /// The first version that selects resource types. Version 0 is ListClientMetricsResources.
@@ -14,8 +15,9 @@ const TYPES_FROM: i16 = 1;
 
 pub(super) async fn list_config_resources(
     context: Context,
-    request: ListConfigResourcesRequest,
+    mut request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
+    limit_repetitions(&mut request.resource_types, |it| *it);
     let types: Result<Vec<ResourceType>, _> = match &request.resource_types[..] {
         _ if context.version < TYPES_FROM => Ok(vec![ResourceType::ClientMetrics]),
         [] => Ok(ResourceType::ALL.to_vec()),

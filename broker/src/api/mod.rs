@@ -8,8 +8,8 @@
 //! async fn delete_topics(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse
 //! ```
 //!
-//! A handler runs when its request reaches the head of the connection's queue. Only Produce starts
-//! earlier: it appends during dispatch, so that pipelined requests keep their order.
+//! A connection dispatches a client's request only when its handler can start. Produce appends
+//! during dispatch, so that pipelined requests keep their order.
 
 mod access;
 mod acls;
@@ -17,6 +17,7 @@ mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod api_versions;
+mod budget;
 mod caller;
 mod client_quotas;
 mod config_resource;
@@ -66,6 +67,7 @@ mod write_txn_markers;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{self, Poll, Waker};
 
 use bytes::Bytes;
 use futures::future::Either;
@@ -73,6 +75,7 @@ use kafka::messages::{ProduceRequest, ProduceResponse};
 use kafka::{ApiKey, Chunks, Decoder, RequestHeader};
 
 use self::access::{Access, Gate};
+use self::budget::Budget;
 pub use self::caller::Caller;
 use self::context::Context;
 use self::produce_verification::Guards;
@@ -93,10 +96,22 @@ pub enum Reply {
     Close(String),
 }
 
+impl Reply {
+    /// Runs a handler until it first has to wait.
+    pub fn start(mut self, context: &mut task::Context<'_>) -> Self {
+        let Self::Later(response) = &mut self else { return self };
+        match response.as_mut().poll(context) {
+            Poll::Pending => self,
+            Poll::Ready(Some(response)) => Self::Now(response),
+            Poll::Ready(None) => Self::Later(Box::pin(std::future::ready(None))),
+        }
+    }
+}
+
 /// Decodes one request frame and starts to handle it.
 pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Reply {
-    let frame_bytes = frame.len();
-    let mut body = Decoder::new(frame);
+    let (request_bytes, budget) = (frame.len(), Budget::new(broker, caller));
+    let mut body = Decoder::with_element_limit(frame, budget.elements_max);
     let header = match RequestHeader::decode(&mut body) {
         Ok(header) => header,
         Err(error) => return Reply::Close(format!("request header: {error}")),
@@ -126,10 +141,10 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
         api: key,
         version,
         client_id: caller.client_id(&client_id.unwrap_or_default()),
+        request_bytes,
     };
-    let meter = Meter::start(&context, frame_bytes).map(Arc::new);
-    let _stopwatch = meter.as_deref().and_then(Meter::time);
-    UndecodedRequest { context, correlation_id, body, meter: meter.clone() }.route(key)
+    let meter = Meter::start(&context).map(Arc::new);
+    UndecodedRequest { context, correlation_id, body, budget, meter }.route(key)
 }
 
 /// A request whose header has been decoded, but not its body.
@@ -137,6 +152,7 @@ struct UndecodedRequest {
     context: Context,
     correlation_id: i32,
     body: Decoder,
+    budget: Budget,
     meter: Option<Arc<Meter>>,
 }
 
@@ -226,13 +242,12 @@ impl UndecodedRequest {
         R::Response: Throttled,
         F: Future<Output = R::Response> + Send + 'static,
     {
-        match self.accept(|_: &R, responder, denial| responder.now(denial)) {
-            Ok((responder, context, request)) => responder.later(handler(context, request)),
-            Err(reply) => reply,
-        }
+        self.accept(
+            |_: &R, responder, denial| responder.now(denial),
+            |responder, context, request| responder.later(handler(context, request)),
+        )
     }
 
-    /// Appends immediately, unless the transaction coordinator must verify the partitions first.
     fn produce(self) -> Reply {
         if self.context.caller.rejected_batches().is_incomplete() {
             // On a new connection, the client sends all unacknowledged batches again, in order.
@@ -241,41 +256,64 @@ impl UndecodedRequest {
         }
         let deny =
             |request: &ProduceRequest, responder, denial| produced(request.acks, responder, denial);
-        let (responder, context, request) = match self.accept(deny) {
-            Ok(accepted) => accepted,
-            Err(reply) => return reply,
-        };
-        let mut guards = Guards::take(&context, &request);
-        if !guards.need_verification() {
-            return append(responder, context, request, &guards);
-        }
-        let meter = responder.meter.clone();
-        let verified = async move {
-            guards.verify(&context).await;
-            append(responder, context, request, &guards)
-        };
-        metered(Reply::Deferred(Box::pin(verified)), meter)
+        self.accept(deny, verify_and_append)
     }
 
-    /// Decodes the body and returns its authorized part. `Err` is the final reply to a malformed or
-    /// fully denied request.
+    /// Decodes the body and passes its authorized part to `run`, or the response to a fully denied
+    /// request to `deny`.
     fn accept<R: Access>(
         self,
         deny: impl FnOnce(&R, Responder<R::Response>, R::Response) -> Reply,
-    ) -> Result<(Responder<R::Response>, Context, R), Reply> {
-        let Self { context, correlation_id, mut body, meter } = self;
+        run: impl FnOnce(Responder<R::Response>, Context, R) -> Reply,
+    ) -> Reply {
+        let Self { context, correlation_id, mut body, budget, meter } = self;
         let version = context.version;
-        let mut request = R::decode(&mut body, version)
-            .map_err(|error| Reply::Close(format!("{} v{version}: {error}", R::NAME)))?;
-        let mut responder = Responder { correlation_id, version, amendment: None, meter };
-        if let Some(gate) = Gate::new(&context) {
-            match request.authorize(&gate) {
-                Ok(amendment) => responder.amendment = amendment.map(|it| (it, gate)),
-                Err(denial) => return Err(deny(&request, responder, denial)),
+        let timer = meter.clone();
+        let stopwatch = timer.as_deref().and_then(Meter::time);
+        let (mut request, charge) = match budget.decode::<R>(&context, &mut body) {
+            Ok(decoded) => decoded,
+            Err(error) => return Reply::Close(format!("{} v{version}: {error}", R::NAME)),
+        };
+        let is_slow = charge.is_some();
+        let mut responder = Responder { correlation_id, version, amendment: None, meter, charge };
+        let authorize_and_run = move || {
+            let _stopwatch = stopwatch;
+            if let Some(gate) = Gate::new(&context) {
+                match request.authorize(&gate) {
+                    Ok(amendment) => {
+                        responder.amendment = amendment.map(|it| (it, context.clone()))
+                    }
+                    Err(denial) => return deny(&request, responder, denial),
+                }
             }
+            run(responder, context, request)
+        };
+        if !is_slow {
+            return authorize_and_run();
         }
-        Ok((responder, context, request))
+        // Move the other connections to another thread. This one polls again with its own waker.
+        crate::blocking::in_place(|| {
+            authorize_and_run().start(&mut task::Context::from_waker(Waker::noop()))
+        })
     }
+}
+
+/// Appends immediately, unless the transaction coordinator must verify the partitions first.
+fn verify_and_append(
+    responder: Responder<ProduceResponse>,
+    context: Context,
+    request: ProduceRequest,
+) -> Reply {
+    let mut guards = Guards::take(&context, &request);
+    if !guards.need_verification() {
+        return append(responder, context, request, &guards);
+    }
+    let meter = responder.meter.clone();
+    let verified = async move {
+        guards.verify(&context).await;
+        append(responder, context, request, &guards)
+    };
+    metered(Reply::Deferred(Box::pin(verified)), meter)
 }
 
 fn append(

@@ -15,7 +15,7 @@ use super::rejected_batches::{BatchId, Overtaking, RejectedBatches, Target};
 use crate::replica::ReplicaError;
 
 /// No topic can have a longer name.
-const TOPIC_NAME_BYTES_MAX: usize = 249;
+pub(super) const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// A batch of an idempotent producer, and the partition as the request names it.
 #[derive(Clone, Copy)]

@@ -6,15 +6,18 @@ use std::sync::Arc;
 
 use kafka::{Chunks, EncodeError};
 
-use super::Reply;
 use super::access::{Amendment, Gate};
 use super::throttling::{Meter, Throttled};
+use super::{Context, Reply};
+use crate::memory::Charge;
 
 pub(super) struct Responder<M> {
     pub(super) correlation_id: i32,
     pub(super) version: i16,
-    pub(super) amendment: Option<(Amendment<M>, Gate)>,
+    pub(super) amendment: Option<(Amendment<M>, Context)>,
     pub(super) meter: Option<Arc<Meter>>,
+    /// Set for a request with unusually many elements.
+    pub(super) charge: Option<Charge>,
 }
 
 impl<M: Throttled> Responder<M> {
@@ -34,7 +37,9 @@ impl<M: Throttled> Responder<M> {
     }
 
     pub(super) fn amend(&mut self, mut response: M) -> M {
-        if let Some((amend, gate)) = self.amendment.take() {
+        if let Some((amend, context)) = self.amendment.take()
+            && let Some(gate) = Gate::new(&context)
+        {
             amend(&mut response, &gate);
         }
         response
@@ -45,7 +50,8 @@ impl<M: Throttled> Responder<M> {
         if let Some(meter) = &self.meter {
             response.set_throttle_time_ms(meter.finish(response.record_bytes()));
         }
-        kafka::encode_response(self.correlation_id, &response, self.version)
+        let encode = move || kafka::encode_response(self.correlation_id, &response, self.version);
+        if self.charge.is_some() { crate::blocking::in_place(encode) } else { encode() }
     }
 }
 

@@ -25,10 +25,12 @@ impl Quota {
         let setting = |key| broker.settings.i32(key).unsigned_abs();
         let mut limit =
             Limit::new(rate, Duration::from_secs(setting("quota.window.size.seconds").into()));
+        let windows = limit.burst * setting("quota.window.num");
+        limit.retention = Some(windows);
         if key == QuotaKey::RequestPercentage {
             // Cap the client's debt: a stall of the broker itself counts as request time, and must
             // not throttle the client for long.
-            limit.debt_max = limit.debt_max.min(limit.burst * setting("quota.window.num"));
+            limit.debt_max = limit.debt_max.min(windows);
         }
         Some(Self { bucket: (key, entity), limit })
     }
@@ -36,7 +38,19 @@ impl Quota {
     /// Charges `amount` to the quota, and returns the throttle time.
     fn charge(&self, context: &Context, amount: f64) -> Duration {
         let now = Duration::from_millis(monotonic_ms().unsigned_abs());
-        context.broker.quotas.charge(&self.bucket, self.limit, amount, now)
+        let debt = context.broker.quotas.charge(&self.bucket, self.limit, amount, now);
+        match self.limit.retention.filter(|_| !context.caller.throttle.was_ever_muted()) {
+            // A client that reconnects waits for earlier usage only until that is forgotten.
+            Some(windows) => {
+                debt.min(windows + Duration::from_secs_f64(amount / self.limit.per_second))
+            }
+            None => debt,
+        }
+    }
+
+    fn mute(&self, context: &Context, time: Duration) {
+        let rate = Some(self.limit.per_second);
+        context.caller.throttle.extend(self.bucket.0, &context.client_id, rate, time);
     }
 }
 
@@ -54,13 +68,13 @@ pub(super) struct Meter {
 impl Meter {
     /// Starts measuring a request, or returns `None` if no quota can apply. A Produce request is
     /// charged now, so that its throttle time delays the requests pipelined behind it.
-    pub(super) fn start(context: &Context, request_bytes: usize) -> Option<Self> {
+    pub(super) fn start(context: &Context) -> Option<Self> {
         if !may_have_quota(context) {
             return None;
         }
         let quota = |api, key| (context.api == api).then(|| Quota::find(context, key)).flatten();
         if let Some(quota) = quota(ApiKey::Produce, QuotaKey::ProducerByteRate) {
-            context.caller.throttle.extend(quota.charge(context, request_bytes as f64));
+            quota.mute(context, quota.charge(context, context.request_bytes as f64));
         }
         Some(Self {
             context: context.clone(),
@@ -80,7 +94,7 @@ impl Meter {
     pub(super) fn finish(&self, record_bytes: usize) -> i32 {
         let Context { broker, caller, .. } = &self.context;
         if let Some(quota) = &self.fetch_quota {
-            caller.throttle.extend(quota.charge(&self.context, record_bytes as f64));
+            quota.mute(&self.context, quota.charge(&self.context, record_bytes as f64));
         }
         let Some(remaining) = caller.throttle.remaining() else { return 0 };
         broker.metrics.throttled_requests.increment();
@@ -97,7 +111,7 @@ pub(super) struct Stopwatch<'a> {
 impl Drop for Stopwatch<'_> {
     fn drop(&mut self) {
         let debt = self.quota.charge(self.context, self.started.elapsed().as_secs_f64() * 100.0);
-        self.context.caller.throttle.extend(debt.min(self.quota.limit.burst));
+        self.quota.mute(self.context, debt.min(self.quota.limit.burst));
     }
 }
 
@@ -110,7 +124,7 @@ pub(super) async fn limit_fetch(context: &Context, request: &mut FetchRequest) {
     // Delay the fetch of a new connection, so that reconnecting does not evade the throttle time.
     let debt = quota.charge(context, 0.0);
     if !debt.is_zero() && !context.caller.throttle.was_ever_muted() {
-        tokio::time::sleep(debt).await;
+        tokio::time::timeout(debt, context.must_stop_waiting()).await.ok();
     }
 }
 

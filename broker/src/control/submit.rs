@@ -216,7 +216,11 @@ impl Controller {
             };
             match response.map(tonic::Response::into_inner) {
                 Ok(reply) if reply.not_active.is_none() => {
-                    requester.throttle.extend(Duration::from_millis(reply.throttle_time_ms.into()));
+                    if let Some(client) = &requester.forwarded {
+                        let key = security::QuotaKey::ControllerMutationRate;
+                        let time = Duration::from_millis(reply.throttle_time_ms.into());
+                        requester.throttle.extend(key, &client.client_id, None, time);
+                    }
                     let epoch = epoch::from_wire(reply.epoch);
                     let outcomes = reply
                         .outcomes

@@ -6,6 +6,7 @@
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use kafka::Str;
 use metadata::{BrokerId, Uuid};
@@ -14,6 +15,10 @@ use security::{Acls, Principal};
 
 use super::waiting::Signal;
 use super::{Partition, ReplicaError};
+use crate::clock::monotonic_ms;
+use crate::limits::SESSION_PARTITIONS;
+
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Names a partition in a session: by topic id from version 13 on, else by name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -191,7 +196,7 @@ pub struct FetchSessions(Mutex<SessionCache<(Owner, Shared)>>);
 
 impl FetchSessions {
     pub fn new(slots_max: usize, seed: i32) -> Self {
-        Self(Mutex::new(SessionCache::new(slots_max, seed)))
+        Self(Mutex::new(SessionCache::new(slots_max, SESSION_PARTITIONS, seed)))
     }
 
     /// Returns an id for a new session, evicting others if necessary; `None` if the cache is full.
@@ -199,10 +204,26 @@ impl FetchSessions {
         self.lock().reserve(follower, now_ms)
     }
 
-    pub fn insert(&self, session: FetchSession, owner: Owner, follower: bool, now_ms: i64) {
-        let id = session.id;
+    /// Returns false if there is no space for the partitions of a client's session.
+    pub fn insert(&self, session: FetchSession, owner: Owner, follower: bool, now_ms: i64) -> bool {
+        let (id, partitions) = (session.id, session.partitions.peak_len());
         let session = Arc::new(tokio::sync::Mutex::new(session));
-        self.lock().insert(id, (owner, session), follower, now_ms);
+        let mut cache = self.lock();
+        cache.insert(id, (owner, session), follower, now_ms);
+        follower || cache.resize(id, partitions)
+    }
+
+    /// Records that a client's session has grown. Removes it and returns false if it does not fit.
+    pub fn resize(&self, session: &FetchSession) -> bool {
+        self.lock().resize(session.id, session.partitions.peak_len())
+    }
+
+    /// Removes idle sessions until it is dropped.
+    pub async fn expire_idle(&self) {
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            self.lock().expire(monotonic_ms());
+        }
     }
 
     pub fn get(&self, id: i32, caller: &Owner, now_ms: i64) -> Option<Shared> {

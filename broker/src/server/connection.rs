@@ -1,8 +1,10 @@
 //! Serves one client connection in one task: reads requests, dispatches them, and writes the
 //! responses in request order.
 //!
-//! Requests are pipelined: the next one is read and dispatched while earlier ones wait for
-//! replication or for data. All responses that are ready are sent in one vectored write.
+//! A client's request stays unread until its handler can start, so the session, the ACLs and the
+//! quotas that apply to it are those at its execution. Only consecutive Produce requests overlap:
+//! each appends at once and then waits for replication. Requests of other brokers are dispatched as
+//! they arrive. All responses that are ready are sent in one vectored write.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -14,6 +16,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use kafka::ApiKey;
 use tls::{Handshake, Stream};
 use tokio::io::AsyncWrite;
 use tokio::sync::OwnedSemaphorePermit;
@@ -30,10 +33,14 @@ use crate::limits::{
 use crate::memory::Reservation;
 use crate::metrics::Arrival;
 
+/// How often a connection that is not being read checks for a closed socket and changed quotas.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A request whose response has not been queued for sending yet.
 struct PendingRequest {
     arrival: Option<Arrival>,
     reply: Reply,
+    is_produce: bool,
     /// The request's share of `queued.max.request.bytes`, which is released on drop.
     _memory: Option<OwnedSemaphorePermit>,
 }
@@ -42,10 +49,13 @@ pub(super) struct Connection {
     stream: Stream,
     session: Session,
     /// Enforces the handshake timeout and the limit on pending handshakes until the first login has
-    /// succeeded.
+    /// succeeded. On a plaintext listener, it lasts until the first request.
     handshake: Option<Handshake>,
     /// The end of the quota throttle time, as of the last dispatch.
     muted_until: Option<Instant>,
+    review_at: Option<Instant>,
+    /// Whether the client has used acks=0, and so may disconnect before its requests are read.
+    skips_responses: bool,
     /// Bytes that TLS has taken from `unsent` and may still buffer. They count as unsent.
     unflushed_bytes: usize,
     broker: Arc<Broker>,
@@ -74,15 +84,17 @@ impl Connection {
         broker: Arc<Broker>,
         caller: Arc<Caller>,
         session: Session,
-        handshake: Option<Handshake>,
+        handshake: Handshake,
     ) -> Self {
         let max_idle = broker.options.connections_max_idle;
         let frame_bytes_max = broker.options.request_bytes_max;
         Self {
             stream,
-            handshake: handshake.filter(|_| !session.is_open()),
+            handshake: Some(handshake).filter(|_| !session.is_open() || session.is_plaintext()),
             session,
             muted_until: None,
+            review_at: None,
+            skips_responses: false,
             unflushed_bytes: 0,
             broker,
             caller,
@@ -125,7 +137,11 @@ impl Connection {
         if let Some(Poll::Ready(error)) =
             self.handshake.as_mut().map(|it| Pin::new(it).poll(context))
         {
-            self.session.report(error);
+            if self.session.is_plaintext() {
+                self.warn("it has sent no request, and the connection limit is reached");
+            } else {
+                self.session.report(error);
+            }
             return Poll::Ready(Ok(()));
         }
         for _ in 0..ROUNDS_BEFORE_YIELD {
@@ -165,7 +181,10 @@ impl Connection {
                 self.warn(reason);
                 self.closing = true;
             }
-            Reply::Nothing => self.broker.metrics.requests.completed(request.arrival),
+            Reply::Nothing => {
+                self.skips_responses = true;
+                self.broker.metrics.requests.completed(request.arrival);
+            }
             Reply::Deferred(_) => self.deferred = Some(request),
             Reply::Now(_) | Reply::Later(_) => self.in_flight.push_back(request),
         }
@@ -249,6 +268,21 @@ impl Connection {
         self.deferred.is_some() || self.muted_until.is_some()
     }
 
+    /// Whether the handler of the next request could start now.
+    fn can_start_next(&self) -> bool {
+        self.caller.broker().is_some()
+            || self.in_flight.back().is_none_or(|last| last.is_produce && self.is_produce_next())
+    }
+
+    fn is_produce_next(&self) -> bool {
+        self.frames.api_key() == Some(ApiKey::Produce as i16)
+    }
+
+    /// Whether the next request has begun to arrive, and waits for the earlier ones.
+    fn is_next_queued(&self) -> bool {
+        self.frames.api_key().is_some() && !self.can_start_next()
+    }
+
     fn accepts_requests(&self) -> bool {
         !self.closing
             && !self.is_paused()
@@ -263,7 +297,7 @@ impl Connection {
         let mut dispatched = was_muted && self.muted_until.is_none();
         // Poll a waiting reservation even while no request can be accepted. It may have been
         // granted, and would then withhold memory from other connections unnoticed.
-        while self.accepts_requests() || self.reservation.is_waiting() {
+        while (self.accepts_requests() && self.can_start_next()) || self.reservation.is_waiting() {
             let Some(length) = self.frames.announced().map_err(invalid)? else { break };
             if !self.session.permits_frame(length) {
                 self.session
@@ -280,6 +314,7 @@ impl Connection {
             if !self.accepts_requests() {
                 break;
             }
+            let is_produce = self.is_produce_next();
             let Some(frame) = self.frames.next(length) else { break };
             let memory = self.reservation.take();
             self.progress_check = None;
@@ -289,12 +324,16 @@ impl Connection {
             }
             let requests = &self.broker.metrics.requests;
             let arrival = requests.arrived(&frame, self.caller.broker().is_some());
-            let reply = match self.session.intercept(&frame) {
+            let mut reply = match self.session.intercept(&frame) {
                 None => api::dispatch(&self.broker, &self.caller, frame),
                 Some(action) => self.perform(action),
             };
+            self.handshake.take_if(|_| self.session.is_open());
+            if self.in_flight.is_empty() && !is_produce {
+                reply = reply.start(context);
+            }
             self.muted_until = self.caller.muted_until();
-            self.enqueue(PendingRequest { arrival, reply, _memory: memory });
+            self.enqueue(PendingRequest { arrival, reply, is_produce, _memory: memory });
         }
         if self.is_paused() {
             self.progress_check = None;
@@ -306,7 +345,6 @@ impl Connection {
 
     fn perform(&mut self, action: Action) -> Reply {
         self.closing |= !matches!(action, Action::Respond(_));
-        self.handshake.take_if(|_| self.session.is_open());
         match action {
             Action::Respond(response) => Reply::Now(response),
             Action::Close => Reply::Nothing,
@@ -322,7 +360,7 @@ impl Connection {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
-        if !self.accepts_requests() || self.reservation.is_waiting() {
+        if !self.accepts_requests() || self.is_next_queued() || self.reservation.is_waiting() {
             return Ok(false);
         }
         match self.stream.poll_read_into(context, || self.frames.space())? {
@@ -340,12 +378,24 @@ impl Connection {
     /// if a request arrives too slowly while other requests wait for the memory that it holds.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            let due = self.muted_until.or(self.progress_check.map(|(due, _)| due));
+            self.review_at = (self.muted_until.is_some() || self.is_next_queued())
+                .then(|| self.review_at.unwrap_or_else(|| Instant::now() + REVIEW_INTERVAL));
+            let checks =
+                [self.muted_until, self.review_at, self.progress_check.map(|(due, _)| due)];
+            let due = checks.into_iter().flatten().min();
             if let Some(due) = due.filter(|due| *due < self.idle.deadline()) {
                 self.idle.as_mut().reset(due);
             }
             ready!(self.idle.as_mut().poll(context));
             let now = Instant::now();
+            if self.review_at.take_if(|due| *due <= now).is_some() {
+                if !self.skips_responses && self.stream.is_closed_by_peer() {
+                    return Poll::Ready(Ok(()));
+                }
+                self.caller.review_throttle(&self.broker.image().quotas);
+                self.muted_until =
+                    self.muted_until.map(|_| self.caller.muted_until().unwrap_or(now));
+            }
             if self.muted_until.is_some_and(|until| until <= now) {
                 context.waker().wake_by_ref();
                 return Poll::Pending;

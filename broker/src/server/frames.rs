@@ -75,6 +75,12 @@ impl Frames {
         length.map(Some).ok_or(BadLength { length: announced, max })
     }
 
+    /// The API key of the next frame, once it has arrived.
+    pub(super) fn api_key(&self) -> Option<i16> {
+        let frame = self.large.as_ref().map_or(self.buffer.get(4..), |(frame, _)| Some(frame))?;
+        frame.first_chunk().copied().map(i16::from_be_bytes)
+    }
+
     /// The number of bytes of the next frame that have been received.
     pub(super) fn arrived(&self) -> usize {
         self.large.as_ref().map_or(self.buffer.len(), |(frame, _)| frame.len())

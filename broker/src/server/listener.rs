@@ -47,7 +47,13 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
     let metrics = broker.metrics.listener(&name);
     let timeout =
         Duration::from_millis(broker.settings.i64("janus.handshake.timeout.ms").unsigned_abs());
-    let mut handshakes = Handshakes::new(PENDING_HANDSHAKES, timeout);
+    let protocol =
+        broker.network.config().listeners.get(&*name).map(|it| it.listener.security_protocol);
+    let mut handshakes = match protocol {
+        // Without a handshake, a silent connection is evicted only at a connection limit.
+        Some(SecurityProtocol::Plaintext) => Handshakes::new(usize::MAX, Duration::MAX),
+        _ => Handshakes::new(PENDING_HANDSHAKES, timeout),
+    };
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -71,7 +77,7 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
         // On a dual-stack listener, IPv4 clients appear with IPv4-mapped IPv6 addresses.
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let ip_rate = broker.image().connection_creation_rate(address.ip());
-        let permit = match quota.acquire(&name, address.ip(), ip_rate).await {
+        let permit = match quota.acquire(&name, address.ip(), ip_rate, &handshakes).await {
             Ok(permit) => permit,
             Err(reason) => {
                 metrics.rejected.increment();
@@ -80,8 +86,7 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
             }
         };
         let Some(config) = broker.network.config().listeners.get(&*name).cloned() else { continue };
-        let is_secured = config.listener.security_protocol != SecurityProtocol::Plaintext;
-        let handshake = if is_secured { Some(handshakes.begin().await) } else { None };
+        let handshake = handshakes.begin().await;
         let caller = Arc::new(Caller::new(name.clone(), address));
         metrics.opened.increment();
         let accepted =
@@ -100,19 +105,17 @@ struct Accepted {
 }
 
 impl Accepted {
-    async fn run(self, socket: TcpStream, mut handshake: Option<Handshake>) {
+    async fn run(self, socket: TcpStream, mut handshake: Handshake) {
         if !self.permit.delay.is_zero() {
             tokio::time::sleep(self.permit.delay).await;
         }
         let (broker, caller) = (self.broker.clone(), self.caller.clone());
         let session =
             Session::new(broker.clone(), caller.clone(), self.config.clone(), self.metrics.clone());
-        let stream = match &mut handshake {
-            None => Ok(socket.into()),
-            Some(handshake) => tokio::select! {
-                stream = self.negotiate(socket) => stream,
-                error = handshake => Err(error),
-            },
+        let stream = tokio::select! {
+            biased;
+            stream = self.negotiate(socket) => stream,
+            error = &mut handshake => Err(error),
         };
         match stream {
             Ok(stream) => Connection::new(stream, broker, caller, session, handshake).run().await,

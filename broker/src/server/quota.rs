@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
+use tls::Handshakes;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
@@ -16,6 +17,8 @@ use crate::network::NetworkConfig;
 /// A rate limit allows a burst of this duration's worth of connections. This is also the longest
 /// delay for an IP address.
 const WINDOW: Duration = Duration::from_secs(1);
+/// How often a full listener looks for a silent connection to evict.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 /// Caps the interval between connections (1 / rate), which would overflow for a rate near zero.
 const INTERVAL_SECONDS_MAX: f64 = 3600.0;
 
@@ -75,12 +78,13 @@ impl ConnectionQuota {
         }
     }
 
-    /// Waits until the listener may serve another connection.
+    /// Waits until the listener may serve another connection. Silent ones make way for it.
     pub(super) async fn acquire(
         self: &Arc<Self>,
         listener: &Arc<str>,
         ip: IpAddr,
         ip_rate: Option<f64>,
+        silent: &Handshakes,
     ) -> Result<Permit, Rejection> {
         let mut changes = self.config.clone();
         loop {
@@ -92,7 +96,9 @@ impl ConnectionQuota {
                 }
                 return Ok(permit);
             }
+            silent.evict_oldest();
             tokio::select! {
+                () = sleep(EVICTION_INTERVAL) => {}
                 () = released => {}
                 Ok(()) = changes.changed() => {}
             }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use authentication::server::{Exchange, INVALID_TOKEN, Step};
 use authentication::{Error, Mechanism};
 use bytes::Bytes;
+use config::SecurityProtocol;
 use grpc::auth::Proof;
 use kafka::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -25,8 +26,8 @@ use startup::EnabledMechanism;
 
 use crate::api::Caller;
 use crate::broker::Broker;
-use crate::clock::{monotonic_ms, now_ms};
-use crate::limits::LOGIN_FRAME_BYTES;
+use crate::clock::now_ms;
+use crate::limits::{LOGIN_FRAME_BYTES, ORDINARY_REQUEST_ELEMENTS};
 use crate::metrics::Connections;
 use crate::network::ListenerConfig;
 use crate::peer::MECHANISM;
@@ -43,8 +44,6 @@ pub(super) struct Session {
     state: State,
     /// The mechanism of the last successful login.
     mechanism: Option<Mechanism>,
-    /// When the session expires, on the monotonic clock.
-    expires_ms: Option<i64>,
     proof: Option<Proof>,
 }
 
@@ -92,20 +91,15 @@ impl Session {
     ) -> Self {
         let has_sasl = config.listener.security_protocol.has_sasl();
         let state = if has_sasl { State::Anonymous { api_versions: 0 } } else { State::Open };
-        Self {
-            broker,
-            caller,
-            config,
-            metrics,
-            state,
-            mechanism: None,
-            expires_ms: None,
-            proof: None,
-        }
+        Self { broker, caller, config, metrics, state, mechanism: None, proof: None }
     }
 
     pub(super) fn is_open(&self) -> bool {
         matches!(self.state, State::Open)
+    }
+
+    pub(super) fn is_plaintext(&self) -> bool {
+        self.config.listener.security_protocol == SecurityProtocol::Plaintext
     }
 
     pub(super) fn permits_frame(&self, length: usize) -> bool {
@@ -144,8 +138,7 @@ impl Session {
     }
 
     fn has_expired(&self) -> bool {
-        self.expires_ms.is_some_and(|at| at <= monotonic_ms())
-            || self.proof.as_ref().is_some_and(Proof::is_retired)
+        self.caller.has_session_expired() || self.proof.as_ref().is_some_and(Proof::is_retired)
     }
 
     fn handshake(&mut self, frame: &Bytes) -> Option<Action> {
@@ -213,9 +206,10 @@ impl Session {
         match self.step(login, &request.auth_bytes, false) {
             Ok(token) => {
                 let lifetime = self
-                    .expires_ms
+                    .caller
+                    .session_time_left()
                     .filter(|_| self.is_open())
-                    .map(|at| (at - monotonic_ms()).max(1));
+                    .map(|left| (left.as_millis() as i64).max(1));
                 let response = SaslAuthenticateResponse {
                     auth_bytes: token.into(),
                     session_lifetime_ms: lifetime.unwrap_or(0),
@@ -283,7 +277,7 @@ impl Session {
         let remaining_ms = credential_expires_ms.map(|at| at.saturating_sub(now_ms()).max(0));
         let lifetime_ms =
             remaining_ms.into_iter().chain(enabled.session_ms_max.map(u64::cast_signed)).min();
-        self.expires_ms = lifetime_ms.map(|ms| monotonic_ms().saturating_add(ms));
+        self.caller.start_session(lifetime_ms);
         self.state = State::Open;
         Ok(())
     }
@@ -304,7 +298,8 @@ impl Session {
             })
             .ok_or_else(|| Failure::new("not a broker of this cluster"))?;
         self.broker.membership.images.connected(id);
-        (self.state, self.expires_ms, self.proof) = (State::Open, None, proof);
+        self.caller.start_session(None);
+        (self.state, self.proof) = (State::Open, proof);
         Ok(())
     }
 
@@ -354,7 +349,7 @@ impl Failure {
 }
 
 fn decode<M: Message>(frame: &Bytes) -> Option<(RequestHeader, M)> {
-    let mut body = Decoder::new(frame.clone());
+    let mut body = Decoder::with_element_limit(frame.clone(), ORDINARY_REQUEST_ELEMENTS);
     let header = RequestHeader::decode(&mut body).ok()?;
     kafka::find_served(header.api_key).filter(|served| served.has(header.api_version))?;
     let request = M::decode(&mut body, header.api_version).ok()?;

@@ -43,6 +43,8 @@ pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
         () = wait_until_unfenced(&broker) => {}
         () = broker.membership.rejection.halted() => {}
     }
+    let shared = broker.clone();
+    tokio::spawn(async move { shared.sessions.expire_idle().await });
     let quota = Arc::new(ConnectionQuota::new(
         broker.network.subscribe(),
         Descriptors::of_process().connections,

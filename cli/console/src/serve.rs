@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -16,7 +16,7 @@ use axum::http::header::{
     REFERRER_POLICY, SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
+use tls::Handshakes;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -36,6 +37,9 @@ use crate::read::{Wanted, read};
 
 /// A browser opens several connections per page.
 const CONNECTIONS_MAX: usize = 128;
+/// The limit on connections without a successful request. A new one evicts the oldest.
+const PENDING_MAX: usize = 256;
+const GRACE_PERIOD: Duration = Duration::from_millis(20);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -164,21 +168,33 @@ pub async fn serve(address: Address, observer: Arc<Observer>, changes: bool) {
         .layer(from_fn_with_state(site.clone(), guard))
         .with_state(site);
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut slots = Handshakes::new(PENDING_MAX, Duration::MAX).with_grace_period(GRACE_PERIOD);
     let mut connections = JoinSet::new();
     loop {
-        let permit = permits.clone().acquire_owned().await.expect("never closed");
         while connections.try_join_next().is_some() {}
         let Ok((stream, _)) = address.listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let service = TowerToHyperService::new(router.clone());
+        let (slot, permit) = (slots.begin().await, Arc::new(OnceLock::new()));
+        let (permits, admitted) = (permits.clone(), permit.clone());
+        let admit = map_response(move |response: Response| {
+            if response.status().is_success()
+                && let Ok(permit) = permits.clone().try_acquire_owned()
+            {
+                admitted.set(permit).ok();
+            }
+            std::future::ready(response)
+        });
+        let service = TowerToHyperService::new(router.clone().layer(admit));
         connections.spawn(async move {
             let mut server = auto::Builder::new(TokioExecutor::new()).http1_only();
             server.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-            // A browser may disconnect at any time.
-            let _ = server.serve_connection(TokioIo::new(stream), service).await;
-            drop(permit);
+            tokio::select! {
+                // A browser may disconnect at any time.
+                _ = server.serve_connection(TokioIo::new(stream), service) => {}
+                (_, None) = async { (slot.await, permit.get()) } => {}
+            }
         });
     }
 }

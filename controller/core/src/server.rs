@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt, stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Sleep, sleep};
+use tokio::time::sleep;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -27,7 +27,9 @@ use tls::{Acceptor, Handshake, Handshakes};
 use crate::service::ControllerService;
 
 const CONNECTIONS_MAX: usize = 1000;
+/// The limit on connections without an authenticated call. A new one evicts the oldest.
 const HANDSHAKES_MAX: usize = 256;
+const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// A connection is closed if no cluster member has made a call on it within this time, so that idle
 /// connections cannot use up the connection limit.
 const FIRST_CALL_DEADLINE: Duration = Duration::from_secs(10);
@@ -75,26 +77,25 @@ pub async fn serve(
     }
 }
 
-type Accepted = (TcpStream, SocketAddr, OwnedSemaphorePermit);
+type Accepted = (TcpStream, SocketAddr, OwnedSemaphorePermit, Handshake);
 
 /// Connections that are ready for HTTP/2. TLS handshakes run concurrently.
 fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<LimitedConnection>> {
     let accepted = accept(listener).boxed();
     let Some(acceptor) = tls.acceptor else {
         return accepted
-            .map(|(socket, _, permit)| Ok(LimitedConnection::new(socket.into(), permit)))
+            .map(|(socket, _, permit, slot)| {
+                Ok(LimitedConnection::new(socket.into(), permit, slot))
+            })
             .boxed();
     };
     let encryption =
         Arc::new(Encryption { acceptor, is_optional: tls.is_optional, log: LogLimit::default() });
-    let state = (accepted, Handshakes::new(HANDSHAKES_MAX, FIRST_CALL_DEADLINE));
-    stream::unfold(state, |(mut accepted, mut slots)| async move {
-        Some(((accepted.next().await?, slots.begin().await), (accepted, slots)))
-    })
-    .map(move |(accepted, slot)| encryption.clone().handshake(accepted, slot))
-    .buffer_unordered(CONNECTIONS_MAX)
-    .filter_map(|connection| std::future::ready(connection.map(Ok)))
-    .boxed()
+    accepted
+        .map(move |accepted| encryption.clone().handshake(accepted))
+        .buffer_unordered(CONNECTIONS_MAX)
+        .filter_map(|connection| std::future::ready(connection.map(Ok)))
+        .boxed()
 }
 
 struct Encryption {
@@ -106,8 +107,7 @@ struct Encryption {
 impl Encryption {
     async fn handshake(
         self: Arc<Self>,
-        (socket, address, permit): Accepted,
-        slot: Handshake,
+        (socket, address, permit, mut slot): Accepted,
     ) -> Option<LimitedConnection> {
         let handshake = async {
             if self.is_optional && !Acceptor::is_requested(&socket).await? {
@@ -117,7 +117,7 @@ impl Encryption {
         };
         let result = tokio::select! {
             result = handshake => result,
-            error = slot => Err(error),
+            error = &mut slot => Err(error),
         };
         // Port probes close the connection or stay silent.
         if let Some(error) =
@@ -125,7 +125,7 @@ impl Encryption {
         {
             self.log.warn(format_args!("TLS handshake with {address} failed: {error}"));
         }
-        Some(LimitedConnection::new(result.ok()?, permit))
+        Some(LimitedConnection::new(result.ok()?, permit, slot))
     }
 }
 
@@ -134,8 +134,11 @@ impl Encryption {
 fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
     // The other half of the descriptors is for the metadata store and outgoing connections.
     let share = procinfo::open_file_limit().map_or(usize::MAX, |limit| limit / 2);
-    let state = (listener, Arc::new(Semaphore::new(CONNECTIONS_MAX.min(share))));
-    stream::unfold(state, |(listener, permits)| async move {
+    let limit = CONNECTIONS_MAX.min(share);
+    let slots = Handshakes::new(HANDSHAKES_MAX.min(limit / 2), FIRST_CALL_DEADLINE)
+        .with_grace_period(HANDSHAKE_GRACE_PERIOD);
+    let state = (listener, Arc::new(Semaphore::new(limit)), slots);
+    stream::unfold(state, |(listener, permits, mut slots)| async move {
         let permit = permits.clone().acquire_owned().await.ok()?;
         loop {
             match listener.accept().await {
@@ -143,7 +146,8 @@ fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
                     // This fails if the peer has already disconnected, which the first read
                     // reports.
                     socket.set_nodelay(true).ok();
-                    return Some(((socket, address, permit), (listener, permits)));
+                    let slot = slots.begin().await;
+                    return Some(((socket, address, permit, slot), (listener, permits, slots)));
                 }
                 Err(error) => {
                     warn!("Cannot accept a connection: {error}");
@@ -158,19 +162,14 @@ fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
 struct LimitedConnection {
     socket: tls::Stream,
     admission: Admission,
-    /// The deadline at which the connection is closed unless a call has been authenticated.
-    first_call: Pin<Box<Sleep>>,
+    /// Held until the first authenticated call.
+    slot: Option<Handshake>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl LimitedConnection {
-    fn new(socket: tls::Stream, permit: OwnedSemaphorePermit) -> Self {
-        Self {
-            socket,
-            admission: Admission::default(),
-            first_call: Box::pin(sleep(FIRST_CALL_DEADLINE)),
-            _permit: permit,
-        }
+    fn new(socket: tls::Stream, permit: OwnedSemaphorePermit, slot: Handshake) -> Self {
+        Self { socket, admission: Admission::default(), slot: Some(slot), _permit: permit }
     }
 }
 
@@ -189,7 +188,11 @@ impl AsyncRead for LimitedConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.admission.is_given() && self.first_call.as_mut().poll(context).is_ready() {
+        if self.admission.is_given() {
+            self.slot = None;
+        } else if self.slot.as_mut().is_none_or(|slot| Pin::new(slot).poll(context).is_ready()) {
+            // The connection has timed out or was evicted, or its secret is retired.
+            self.slot = None;
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         Pin::new(&mut self.socket).poll_read(context, buffer)

@@ -16,6 +16,9 @@ pub const HEAP_PER_FRAME_BYTE: usize = 8;
 /// ...on top of this many, which every frame may take.
 pub const HEAP_ALLOWANCE: usize = 1 << 20;
 
+/// A string counts as one more element for each this many bytes.
+const STRING_BYTES_PER_ELEMENT: usize = 128;
+
 /// Why bytes are not the message they claim to be, and where in the frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason} at byte {position}")]
@@ -57,6 +60,9 @@ pub enum DecodeReason {
     /// The values of this frame would take more memory than a frame of its size may.
     #[error("message needs too much memory for its size")]
     TooMuchMemory,
+    /// The frame exceeds the limit of [`Decoder::with_element_limit`].
+    #[error("message has more than {0} elements")]
+    TooManyElements(usize),
     /// The body of an extension API is not the expected document.
     #[error("invalid JSON body")]
     InvalidJson,
@@ -88,6 +94,8 @@ pub struct Decoder {
     position: usize,
     end: usize,
     heap_left: usize,
+    elements: usize,
+    elements_max: usize,
 }
 
 /// A tagged field that is being read; see [`Decoder::begin_tag`].
@@ -103,9 +111,29 @@ type Result<T> = std::result::Result<T, DecodeError>;
 impl Decoder {
     /// Starts at the first byte of a frame, which is given without its length prefix.
     pub fn new(frame: Bytes) -> Self {
+        Self::with_element_limit(frame, usize::MAX)
+    }
+
+    /// Also limits the total number of array elements and tagged fields. A long string counts as
+    /// several elements.
+    pub fn with_element_limit(frame: Bytes, elements_max: usize) -> Self {
         let end = frame.len();
         let heap_left = end.saturating_mul(HEAP_PER_FRAME_BYTE).saturating_add(HEAP_ALLOWANCE);
-        Self { frame, position: 0, end, heap_left }
+        Self { frame, position: 0, end, heap_left, elements: 0, elements_max }
+    }
+
+    /// How many elements were counted.
+    pub fn elements(&self) -> usize {
+        self.elements
+    }
+
+    /// Counts elements toward the limit, before they are read.
+    fn count_elements(&mut self, count: usize) -> Result<()> {
+        self.elements = self.elements.saturating_add(count);
+        if self.elements > self.elements_max {
+            return Err(self.error(DecodeReason::TooManyElements(self.elements_max)));
+        }
+        Ok(())
     }
 
     /// How many bytes were read.
@@ -194,12 +222,18 @@ impl Decoder {
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<Str>> {
         let length = if flexible { self.compact_length()? } else { i64::from(self.i16()?) };
         let Some(length) = self.length(length)? else { return Ok(None) };
+        // As in Kafka, a compact string is no longer than a classic one.
+        if length > i16::MAX as usize {
+            return Err(self.error(DecodeReason::InvalidLength(length as i64)));
+        }
+        self.count_elements(length / STRING_BYTES_PER_ELEMENT)?;
         let bytes = self.take(length)?;
         if let Ok(string) = Str::try_from(bytes.clone()) {
             return Ok(Some(string));
         }
         // One malformed byte becomes three.
         self.charge(3 * bytes.len())?;
+        self.count_elements(3 * length / STRING_BYTES_PER_ELEMENT)?;
         Ok(Some(Str::from(String::from_utf8_lossy(&bytes).into_owned())))
     }
 
@@ -249,6 +283,7 @@ impl Decoder {
     ) -> Result<Option<Vec<T>>> {
         let Some(count) = self.collection_length(flexible)? else { return Ok(None) };
         self.need(count.saturating_mul(element_size_min))?;
+        self.count_elements(count)?;
         self.charge(count.saturating_mul(size_of::<T>()))?;
         let mut elements = Vec::with_capacity(count);
         for _ in 0..count {
@@ -266,6 +301,7 @@ impl Decoder {
     pub fn tag_count(&mut self) -> Result<u32> {
         let count = self.unsigned_varint()?;
         self.need((count as usize).saturating_mul(2))?;
+        self.count_elements(count as usize)?;
         Ok(count)
     }
 

@@ -19,6 +19,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 pub struct Handshakes {
     capacity: usize,
     timeout: Duration,
+    grace_period: Duration,
     next_id: u64,
     shared: Arc<Shared>,
 }
@@ -47,15 +48,25 @@ pub struct Handshake {
 
 impl Handshakes {
     pub fn new(capacity: usize, timeout: Duration) -> Self {
-        Self { capacity, timeout, next_id: 0, shared: Arc::default() }
+        Self { capacity, timeout, grace_period: GRACE_PERIOD, next_id: 0, shared: Arc::default() }
+    }
+
+    /// A listener gets past `capacity` silent connections per grace period.
+    pub fn with_grace_period(self, grace_period: Duration) -> Self {
+        Self { grace_period, ..self }
+    }
+
+    /// Evicts the oldest connection unless it is in its grace period. Returns whether it did.
+    pub fn evict_oldest(&self) -> bool {
+        let mut pending = self.shared.pending();
+        let oldest = pending.first_entry().filter(|it| it.get().0.elapsed() >= self.grace_period);
+        oldest.map(|it| it.remove()).is_some()
     }
 
     pub async fn begin(&mut self) -> Handshake {
         while let Some(oldest) = self.oldest_if_full() {
-            if oldest.elapsed() >= GRACE_PERIOD {
-                self.shared.pending().pop_first();
-            } else {
-                timeout_at(oldest + GRACE_PERIOD, self.shared.released.notified()).await.ok();
+            if !self.evict_oldest() {
+                timeout_at(oldest + self.grace_period, self.shared.released.notified()).await.ok();
             }
         }
         let (sender, evicted) = oneshot::channel();

@@ -1,11 +1,11 @@
 //! A TCP connection with or without TLS.
 
 use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::BytesMut;
-use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
@@ -50,6 +50,16 @@ impl Stream {
     pub fn peer_certificate(&self) -> Option<Certificate> {
         let Inner::Encrypted(stream) = &self.0 else { return None };
         Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    /// Whether the peer has closed its side, even if some of its data is still unread.
+    pub fn is_closed_by_peer(&self) -> bool {
+        let socket = match &self.0 {
+            Inner::Plaintext(socket) => socket,
+            Inner::Encrypted(stream) => &stream.get_ref().0.socket,
+        };
+        let ready = pin!(socket.ready(Interest::READABLE));
+        matches!(ready.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(it)) if it.is_read_closed())
     }
 
     /// Sends TLS's `close_notify` if that is possible without waiting.

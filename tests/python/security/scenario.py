@@ -5,14 +5,17 @@ import sys
 import tempfile
 from pathlib import Path
 
+from budgets import budgets, budgets_of_every_api
 from libraries import franz_go, java, native
 from migration import migrate
 from pki import PASSWORD
 from reconfiguration import dynamic
 from rejections import credentials, stalled
+from revocation import revocation
 from servers import Cluster
 
 SCENARIOS = {it.__name__: it for it in (native, java, franz_go, credentials, stalled, dynamic, migrate)}
+SCENARIOS |= {it.__name__: it for it in (revocation, budgets, budgets_of_every_api)}
 
 
 def main(name: str, mode: str) -> None:

@@ -50,12 +50,12 @@ class Framed:
         return self.read(int.from_bytes(self.read(4)))
 
     def read(self, length: int) -> bytes:
-        data = b""
+        data = bytearray()
         while len(data) < length:
             if not (part := self.socket.recv(length - len(data))):
                 raise ConnectionResetError
             data += part
-        return data
+        return bytes(data)
 
 
 class Connection(Framed):

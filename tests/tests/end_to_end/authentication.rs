@@ -36,6 +36,22 @@ fn certificates_listeners_and_connection_limits_change_without_a_restart() {
 }
 
 #[test]
+fn a_request_behind_a_long_poll_is_denied_after_a_revocation() {
+    run("revocation", sized(1, 2));
+}
+
+#[test]
+fn a_user_without_acls_cannot_exhaust_memory_or_connections() {
+    run("budgets", 1);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_the_largest_request_of_every_api_takes_bounded_memory() {
+    run("budgets_of_every_api", 1);
+}
+
+#[test]
 #[ignore = "make soak"]
 fn soak_franz_go_logs_in_with_each_mechanism() {
     run("franz_go", 1);

@@ -5,9 +5,11 @@ use kafka::{ErrorCode, Str};
 use security::Operation::{ClusterAction, Delete, Describe, Read};
 use security::ResourceType::Group;
 
-use super::{Access, Gate, Verdict, amend, append, message, remove_denied, require, requires};
+use super::{
+    Access, Gate, Verdict, amend, append, message, remove_denied, require, require_membership,
+    requires,
+};
 
-requires!(SyncGroupRequest, |it, gate| gate.group(Read, &it.group_id));
 requires!(HeartbeatRequest, |it, gate| gate.group(Read, &it.group_id));
 requires!(LeaveGroupRequest, |it, gate| gate.group(Read, &it.group_id));
 requires!(ConsumerGroupHeartbeatRequest, |it, gate| {
@@ -18,9 +20,19 @@ requires!(ConsumerGroupHeartbeatRequest, |it, gate| {
 
 impl Access for JoinGroupRequest {
     fn authorize(&mut self, gate: &Gate) -> Verdict<JoinGroupResponse> {
-        require(gate.group(Read, &self.group_id), |error| JoinGroupResponse {
+        let version = gate.context.version;
+        require_membership(gate, &self.group_id, move |error| JoinGroupResponse {
             error_code: error.code(),
-            protocol_name: (gate.context.version < 7).then(Str::new),
+            protocol_name: (version < 7).then(Str::new),
+            ..Default::default()
+        })
+    }
+}
+
+impl Access for SyncGroupRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<SyncGroupResponse> {
+        require_membership(gate, &self.group_id, |error| SyncGroupResponse {
+            error_code: error.code(),
             ..Default::default()
         })
     }

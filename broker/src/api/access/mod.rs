@@ -3,8 +3,8 @@
 //!
 //! A rule removes what is denied from the request, so a handler sees only the permitted part and
 //! cannot reveal whether the rest exists. It then amends the response: it adds the denials, filters
-//! lists and fills in authorized operations. Rules do not run without an authorizer, or for other
-//! brokers.
+//! lists and fills in authorized operations, under the ACLs at that time. Rules do not run without
+//! an authorizer, or for other brokers.
 
 mod cluster;
 mod configs;
@@ -51,6 +51,21 @@ fn append<M: 'static, T: Send + 'static>(
 /// Allows or denies a whole request.
 fn require<M>(check: Result<(), ErrorCode>, denial: impl FnOnce(ErrorCode) -> M) -> Verdict<M> {
     check.map(|()| None).map_err(denial)
+}
+
+/// Allows or denies a request that waits for a rebalance, both before and after the wait.
+fn require_membership<M>(
+    gate: &Gate,
+    group_id: &Str,
+    denial: impl Fn(ErrorCode) -> M + Send + 'static,
+) -> Verdict<M> {
+    gate.group(Operation::Read, group_id).map_err(&denial)?;
+    let group_id = group_id.clone();
+    amend(move |response, gate| {
+        if !gate.context.can(&gate.image, Operation::Read.on(ResourceType::Group, &group_id)) {
+            *response = denial(ErrorCode::GroupAuthorizationFailed);
+        }
+    })
 }
 
 /// Removes the items that fail the check, and returns their denials.

@@ -1,0 +1,80 @@
+//! Bounds the memory and the time that one request can cause.
+//!
+//! Both depend on the number of elements in a request rather than on its size: one byte can name a
+//! group, whose response takes hundreds. The limits grow with the cluster, so a request that names
+//! every partition always fits.
+
+use std::collections::BTreeSet;
+
+use kafka::{DecodeError, DecodeReason, Decoder, Message};
+
+use super::{Caller, Context};
+use crate::broker::Broker;
+use crate::limits::ORDINARY_REQUEST_ELEMENTS;
+use crate::memory::Charge;
+
+/// A reassignment names a topic, a partition and its replicas.
+const ELEMENTS_PER_PARTITION: usize = 5;
+/// The estimated memory for an element, its state in the handler, and its response.
+const BYTES_PER_ELEMENT: usize = 1 << 10;
+/// How many repeated resources of one request are described again.
+const REPETITIONS_MAX: usize = 16;
+
+/// The limits on the elements of one request.
+pub(super) struct Budget {
+    pub(super) elements_max: usize,
+    /// A request with more elements is charged to the memory for responses while it runs.
+    elements_free: usize,
+}
+
+/// Why a request closes its connection.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error(transparent)]
+    Malformed(DecodeError),
+    #[error("{0}; split the request, or raise janus.request.max.elements")]
+    TooLarge(DecodeReason),
+    #[error("janus.queued.max.response.bytes has no space for {0} elements; the client can retry")]
+    Overloaded(usize),
+}
+
+impl Budget {
+    pub(super) fn new(broker: &Broker, caller: &Caller) -> Self {
+        if caller.broker().is_some() {
+            return Self { elements_max: usize::MAX, elements_free: usize::MAX };
+        }
+        let of_cluster = broker.image().partitions.len() * ELEMENTS_PER_PARTITION;
+        Self {
+            elements_max: broker.options.request_elements_max + of_cluster,
+            elements_free: ORDINARY_REQUEST_ELEMENTS + of_cluster,
+        }
+    }
+
+    /// Decodes a request, and charges for its response before that is built.
+    pub(super) fn decode<R: Message>(
+        &self,
+        context: &Context,
+        body: &mut Decoder,
+    ) -> Result<(R, Option<Charge>), Rejection> {
+        let request = R::decode(body, context.version).map_err(|error| match error.reason {
+            DecodeReason::TooManyElements(_) => Rejection::TooLarge(error.reason),
+            _ => Rejection::Malformed(error),
+        })?;
+        let elements = body.elements();
+        if elements <= self.elements_free {
+            return Ok((request, None));
+        }
+        let charge = context.broker.memory.try_charge(elements * BYTES_PER_ELEMENT);
+        Ok((request, Some(charge.ok_or(Rejection::Overloaded(elements))?)))
+    }
+}
+
+/// Drops all but a few repetitions, each of which would add a whole description to the response.
+pub(super) fn limit_repetitions<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
+    let (mut seen, mut repetitions) = (BTreeSet::new(), 0);
+    items.retain(|item| {
+        let is_new = seen.insert(key(item));
+        repetitions += usize::from(!is_new);
+        is_new || repetitions <= REPETITIONS_MAX
+    });
+}

@@ -1,0 +1,33 @@
+//! Topics whose names are too long to exist. They stay out of the fetch session, which would hash
+//! and authorize the name once for each partition.
+
+use kafka::ErrorCode;
+use kafka::messages::fetch::{FetchRequest, FetchableTopicResponse, PartitionData};
+use security::Operation;
+
+use super::empty_response;
+use crate::api::Context;
+use crate::api::access::Gate;
+use crate::api::produce_order::TOPIC_NAME_BYTES_MAX;
+
+/// Removes these topics from the request, and returns their responses.
+pub(super) fn reject(context: &Context, request: &mut FetchRequest) -> Vec<FetchableTopicResponse> {
+    request.forgotten_topics_data.retain(|it| it.topic.len() <= TOPIC_NAME_BYTES_MAX);
+    let mut responses = Vec::new();
+    for topic in request.topics.extract_if(.., |it| it.topic.len() > TOPIC_NAME_BYTES_MAX) {
+        let denial = Gate::new(context)
+            .and_then(|gate| gate.topic_or_id(Operation::Read, &topic.topic, topic.topic_id).err());
+        let error_code = denial.unwrap_or(ErrorCode::UnknownTopicOrPartition).code();
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|it| PartitionData { error_code, ..empty_response(it.partition) });
+        responses.push(FetchableTopicResponse {
+            topic: topic.topic,
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+        });
+        request.max_wait_ms = 0;
+    }
+    responses
+}
