@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 
-use config::{ConfigErrors, Listener, Listeners, SecurityProtocol, Settings};
+use config::{ConfigError, ConfigErrors, Listener, Listeners, SecurityProtocol, Settings};
 use metadata::control::AlterConfigs;
 use metadata::{ClusterImage, ConfigResource};
 use startup::{ListenerSecurity, Security};
@@ -103,8 +103,14 @@ impl Network {
         (before != dynamic[index]).then_some(dynamic)
     }
 
-    /// Checks that these values could be applied, and that new ports are free. Blocks.
-    pub fn validate(&self, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
+    /// Checks that these values could be applied, and that new ports are free. Ineffective keys that
+    /// are already `stored` do not block other changes. Blocks.
+    pub fn validate(&self, stored: &Dynamic, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
+        let (known, mut errors) = (self.ineffective_keys(stored), self.ineffective_keys(dynamic));
+        errors.retain(|error| !known.contains(error));
+        if !errors.is_empty() {
+            return Err(ConfigErrors { errors }.into());
+        }
         let (current, (_, next)) = (self.config(), self.prepare(dynamic)?);
         for listener in next.listeners.values().map(|it| &it.listener) {
             if current.listeners.values().all(|it| it.listener.port != listener.port) {
@@ -124,6 +130,9 @@ impl Network {
     /// Applies these values to new connections. Blocks.
     pub fn apply(&self, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
         let (settings, next) = self.prepare(dynamic)?;
+        for ConfigError { reason, suggestion, .. } in self.ineffective_keys(dynamic) {
+            tracing::warn!("dynamic configuration: {reason}; {suggestion}");
+        }
         if let Some(connector) = &self.security.inter_broker_tls {
             let properties = settings.listener_properties(&self.registered.inter_broker, None);
             connector
@@ -159,6 +168,13 @@ impl Network {
                 && security(&wanted, &it.name) != security(&self.settings, &it.name)
         });
         affected.map(|it| it.name.clone()).collect()
+    }
+
+    fn ineffective_keys(&self, [default, own]: &Dynamic) -> Vec<ConfigError> {
+        let settings = self.settings.with_dynamic(default, own);
+        let wanted = Listeners::of_broker(&settings, &config::host_name());
+        let listeners = wanted.as_ref().unwrap_or(&self.registered);
+        settings.check_dynamic_listener_keys(listeners, default.keys().chain(own.keys()))
     }
 
     fn prepare(&self, [default, own]: &Dynamic) -> Result<(Settings, NetworkConfig), ConfigErrors> {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    Key, Settings, Update, client_metrics_keys, group_keys, listener_key, nearest, server_key,
-    topic, topic_key, topic_keys,
+    Key, Settings, Update, client_metrics_keys, group_keys, known_key, nearest, topic, topic_key,
+    topic_keys,
 };
 
 /// Whether a topic may have this value.
@@ -52,7 +52,7 @@ pub fn validate_topic_together(
 ///
 /// Keys that nobody knows may have any value, as in Kafka, where they belong to plugins.
 pub fn validate_broker_config(name: &str, value: &str, one_broker: bool) -> Result<(), String> {
-    let Some(key) = server_key(name).or_else(|| Some(listener_key(name)?.1)) else { return Ok(()) };
+    let Some(key) = known_key(name) else { return Ok(()) };
     match key.update {
         Update::ReadOnly => return Err(format!("Cannot update these configs dynamically: {name}")),
         Update::PerBroker if !one_broker => {

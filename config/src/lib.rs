@@ -30,6 +30,7 @@ mod overridden;
 pub mod pinned_features;
 mod properties;
 mod protection;
+pub mod providers;
 mod server;
 mod settings;
 mod source;

@@ -1,12 +1,13 @@
 //! Reading a server's file, variables and overrides, and gathering everything that is wrong.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::listener_keys::{self, ListenerValue, known_key, listener_key};
 use crate::properties;
+use crate::providers::{self, Providers, is_provider_key};
 use crate::{Key, Settings, Source, Usage, Variable, nearest, server_key, server_keys};
 
 /// Lists the variables, separated by commas, whose backslashes are ordinary characters.
@@ -20,6 +21,8 @@ pub(crate) struct Loader {
     /// Keys that somebody wanted to set and whose value is wrong: their defaults say nothing.
     broken: BTreeSet<&'static str>,
     pub(crate) unknown_listener_keys: Vec<(String, Origin)>,
+    provider_settings: BTreeMap<String, String>,
+    providers: Providers,
 }
 
 impl Loader {
@@ -41,7 +44,33 @@ impl Loader {
         overrides: &[String],
         environment: impl Iterator<Item = (String, String)>,
     ) -> Self {
-        let mut loader = Self::default();
+        let environment: Vec<_> = environment.collect();
+        let pass = |providers| {
+            Self::parse_with(providers, text, file.clone(), overrides, environment.iter().cloned())
+        };
+        // Any source can declare a provider for the variables of any other.
+        let mut first = pass(Providers::default());
+        if first.provider_settings.is_empty() {
+            return first;
+        }
+        let variables = self::environment().chain(environment.iter().cloned()).collect();
+        match Providers::new(&first.provider_settings, &variables) {
+            Ok(providers) => pass(providers),
+            Err(error) => {
+                first.fail_at(providers::KEY, error.reason, error.suggestion);
+                first
+            }
+        }
+    }
+
+    fn parse_with(
+        providers: Providers,
+        text: &str,
+        file: Arc<str>,
+        overrides: &[String],
+        environment: impl Iterator<Item = (String, String)>,
+    ) -> Self {
+        let mut loader = Self { providers, ..Self::default() };
         loader.settings.file = file.clone();
         let (properties, malformed) = properties::parse(text);
         let at = |line| Origin::Line { file: file.clone(), line };
@@ -166,9 +195,22 @@ impl Loader {
     }
 
     pub(crate) fn put(&mut self, name: &str, value: &str, source: Source, origin: Origin) {
+        if is_provider_key(name) {
+            self.provider_settings.insert(name.into(), value.trim().into());
+            if name != providers::KEY {
+                return;
+            }
+        }
+        let value = match self.providers.resolve(name, value) {
+            Ok(value) => value,
+            Err(error) => {
+                self.broken.extend(known_key(name).map(|it| it.name));
+                return self.fail(origin, error.reason, error.suggestion);
+            }
+        };
         let value = value.trim();
         let prefixed = listener_key(name);
-        let Some(key) = server_key(name).or(prefixed.map(|(_, key)| key)) else {
+        let Some(key) = known_key(name) else {
             return self.put_unknown(name, value, origin);
         };
         if let Err(reason) = key.validate(value) {
@@ -426,7 +468,7 @@ pub(crate) fn name_of_variable(rest: &str) -> String {
 
 /// Kafka passes these on: to one listener, or to a class that it loads.
 fn belongs_to_a_listener_or_plugin(name: &str) -> bool {
-    ["listener.name.", "config.providers.", "rsm.config.", "rlmm.config."]
+    ["listener.name.", "rsm.config.", "rlmm.config."]
         .iter()
         .any(|prefix| name.len() > prefix.len() && name.starts_with(prefix))
 }

@@ -1,10 +1,12 @@
 //! Finds settings that ask for protection and would otherwise be ignored silently.
 
-use crate::listener_keys::{ListenerValue, PREFIX};
+use std::sync::Arc;
+
+use crate::listener_keys::{ListenerValue, PREFIX, known_key};
 use crate::loader::{Loader, name_of_variable};
 use crate::{
-    Key, Listeners, METRICS_LISTENER, Origin, SecurityProtocol, Source, Usage, nearest, server_key,
-    server_keys,
+    ConfigError, Key, Listeners, METRICS_LISTENER, Origin, SecurityProtocol, Settings, Source,
+    Usage, nearest, server_key, server_keys,
 };
 
 /// Variables, without `KAFKA_`, that the start scripts of Kafka's container images translate, and the
@@ -45,6 +47,32 @@ const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
 const MECHANISM_SUFFIXES: [&str; 5] =
     ["", ".plain", ".scram-sha-256", ".scram-sha-512", ".oauthbearer"];
+
+impl Settings {
+    /// Checks the dynamic values of a broker as those of its file are checked. `names` are all of
+    /// its dynamic keys, including unknown ones.
+    pub fn check_dynamic_listener_keys<'a>(
+        &self,
+        listeners: &Listeners,
+        names: impl Iterator<Item = &'a String>,
+    ) -> Vec<ConfigError> {
+        let mut loader = Loader::default();
+        loader.settings = self.clone();
+        Arc::make_mut(&mut loader.settings.listener_values)
+            .extend(self.dynamic_listener_values.iter().cloned());
+        let unknown = names.filter(|name| name.starts_with(PREFIX) && known_key(name).is_none());
+        loader.unknown_listener_keys.extend(unknown.map(|name| (name.clone(), self.origin(name))));
+        loader.check_listener_keys(listeners);
+        for value in &self.dynamic_listener_values {
+            let is_static = |name: &str| value.is_for(name) && listeners.named(name).is_none();
+            if is_static(METRICS_LISTENER) || is_static(&listeners.controller) {
+                let reason = format!("'{}' cannot be changed dynamically", value.name());
+                loader.fail(value.origin.clone(), reason, "set it in the configuration file");
+            }
+        }
+        loader.errors
+    }
+}
 
 impl Loader {
     /// Reads the security settings in variables that name no key.

@@ -25,7 +25,7 @@ pub struct Settings {
     dynamic_broker: BTreeMap<&'static str, String>,
     /// The keys with a listener prefix. Later ones take precedence.
     pub(crate) listener_values: Arc<Vec<ListenerValue>>,
-    dynamic_listener_values: Vec<ListenerValue>,
+    pub(crate) dynamic_listener_values: Vec<ListenerValue>,
     pub(crate) warnings: Vec<String>,
     /// What the file is called.
     pub(crate) file: Arc<str>,
@@ -144,6 +144,11 @@ impl Settings {
     /// The value of `listener.name.LISTENER.KEY`.
     pub fn listener_override(&self, listener: &str, key: &str) -> Option<&str> {
         self.listener_value(listener, None, key).map(|own| own.value.as_str())
+    }
+
+    /// Whether `listener.name.LISTENER.MECHANISM.KEY` is set.
+    pub fn is_set_for_mechanism(&self, listener: &str, mechanism: &str, key: &str) -> bool {
+        self.listener_override(&format!("{listener}.{mechanism}"), key).is_some()
     }
 
     /// The full name and the place of one of the [`Settings::listener_properties`].

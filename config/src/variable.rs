@@ -3,6 +3,7 @@
 use crate::listener_keys::PREFIX;
 use crate::loader::name_of_variable;
 use crate::protection::IMAGE_VARIABLES;
+use crate::providers::is_provider_key;
 use crate::{nearest, server_key, server_keys};
 
 /// The meaning of a variable's name.
@@ -22,7 +23,7 @@ impl Variable {
     pub fn named(variable: &str) -> Self {
         let Some(rest) = variable.strip_prefix("KAFKA_") else { return Self::Unrelated };
         let name = name_of_variable(rest.strip_prefix("CFG_").unwrap_or(rest));
-        if server_key(&name).is_some() || name.starts_with(PREFIX) {
+        if server_key(&name).is_some() || name.starts_with(PREFIX) || is_provider_key(&name) {
             return Self::Key(name);
         }
         if IMAGE_VARIABLES.iter().any(|(prefix, _)| rest.starts_with(prefix)) {

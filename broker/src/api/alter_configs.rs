@@ -153,7 +153,8 @@ fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs,
 async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), ApiError> {
     let broker = context.broker.clone();
     let Some(dynamic) = broker.network.preview(&broker.image(), change) else { return Ok(()) };
-    match crate::blocking::run(move || broker.network.validate(&dynamic)).await {
+    let stored = broker.network.dynamic(&broker.image());
+    match crate::blocking::run(move || broker.network.validate(&stored, &dynamic)).await {
         Ok(checked) => checked.map_err(|error| ApiError::invalid_request(error.to_string())),
         Err(_) => Err(ErrorCode::UnknownServerError.into()),
     }

@@ -123,11 +123,9 @@ fn describe(
 /// The entries of the cluster-wide dynamic broker default.
 fn defaults(own: &BTreeMap<String, String>) -> Vec<Entry> {
     let source = Source::DynamicDefault.wire_id();
-    let entries = own.iter().map(|(name, value)| {
-        match config::server_key(name).or_else(|| Some(config::listener_key(name)?.1)) {
-            Some(key) => explicit(name, key, Some(value), source),
-            None => secret(name, source),
-        }
+    let entries = own.iter().map(|(name, value)| match config::known_key(name) {
+        Some(key) => explicit(name, key, Some(value), source),
+        None => secret(name, source),
     });
     entries.collect()
 }

@@ -35,6 +35,8 @@ pub struct CredentialsError {
 enum Reason {
     #[error(transparent)]
     File(#[from] config::client_properties::Error),
+    #[error(transparent)]
+    Provider(#[from] config::providers::Error),
     #[error("invalid {PROTOCOL}; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")]
     InvalidProtocol,
     #[error("invalid {CONTROLLER_PROTOCOL}; use PLAINTEXT or SSL")]
@@ -66,7 +68,8 @@ impl Credentials {
     /// Makes a Java client properties file the identity of this process.
     pub fn install(path: &Path) -> Result<&'static Self, CredentialsError> {
         let install = || {
-            let credentials = Self::new(&config::client_properties::read(path)?)?;
+            let properties = config::client_properties::read(path)?;
+            let credentials = Self::new(&config::providers::resolve_all(&properties)?)?;
             INSTALLED.set(credentials).map_err(|_| Reason::AlreadyInstalled)
         };
         install()

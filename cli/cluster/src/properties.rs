@@ -4,6 +4,7 @@ use std::path::Path;
 
 use config::{Scope, Usage, property_line, set_in_text};
 
+use super::environment::Environment;
 use super::state::{ClusterState, Role, Server, endpoints};
 
 /// The file with the servers' shared secret, in the cluster's directory.
@@ -83,12 +84,50 @@ fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
 
 /// Whether the key applies to servers of this role. False for an unknown key.
 pub(super) fn applies(key: &str, role: Role) -> bool {
+    let is_shared = |listener: &str| {
+        ["CONTROLLER", config::METRICS_LISTENER].iter().any(|it| it.eq_ignore_ascii_case(listener))
+    };
+    if config::listener_key(key).is_some_and(|(listener, _)| !is_shared(listener)) {
+        return role == Role::Broker;
+    }
+    if config::providers::is_provider_key(key) {
+        return role != Role::ZooKeeper;
+    }
     config::known_key(key).is_some_and(|key| match key.scope {
         Scope::Both => role != Role::ZooKeeper,
         Scope::Broker => role == Role::Broker,
         Scope::Controller => role == Role::Controller,
         Scope::Topic | Scope::Group | Scope::ClientMetrics => false,
     })
+}
+
+/// Checks the values of `--set` as the server will, together with the rest of its file.
+pub(super) fn check_overrides(
+    server: &Server,
+    cluster: &ClusterState,
+    data: &Path,
+    set: &[(String, String)],
+) -> Result<(), crate::Usage> {
+    let role = match server.id.role {
+        Role::Broker => config::Role::Broker,
+        Role::Controller => config::Role::Controller,
+        Role::ZooKeeper => return Ok(()),
+    };
+    let own = set.iter().filter(|(key, _)| applies(key, server.id.role));
+    let overrides = Vec::from_iter(own.map(|(key, value)| format!("{key}={value}")));
+    let loaded = config::Server::load(
+        role,
+        &server.id.properties(data),
+        &overrides,
+        Environment::of(cluster).kept.into_iter(),
+    );
+    let mut errors = loaded.err().into_iter().flat_map(|it| it.errors);
+    match errors.find(|it| matches!(it.origin, config::Origin::Override(_))) {
+        Some(error) => {
+            Err(crate::Usage::new(format!("--set: {}; {}", error.reason, error.suggestion)))
+        }
+        None => Ok(()),
+    }
 }
 
 pub(super) fn listeners(server: &Server, secure: bool) -> String {

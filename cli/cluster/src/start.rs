@@ -196,6 +196,7 @@ impl LocalCluster {
             }
             let path = server.id.properties(&self.data);
             write_private(&path, &properties::render(server, &settings))?;
+            properties::check_overrides(server, state, &self.data, &options.set)?;
             let settings = Environment::of(state).load(&path)?;
             format_server(&settings, cluster_id)?;
             if server.id.role == Role::Controller {
@@ -264,6 +265,9 @@ impl LocalCluster {
             notes.push(
                 "--feature is ignored, because the cluster exists; see `janus features`".into(),
             );
+        }
+        for server in &state.servers {
+            properties::check_overrides(server, &state, &self.data, &options.set)?;
         }
         for server in &state.servers {
             for (key, value) in &options.set {

@@ -236,6 +236,9 @@ pub(crate) fn check_setting(key: &str, value: &str) -> Result<()> {
 
 /// Validates a server setting. The error includes a suggestion.
 pub(crate) fn explain_setting(key: &str, value: &str) -> Result<(), String> {
+    if config::providers::is_provider_key(key) {
+        return Ok(());
+    }
     let Some(known) = config::known_key(key) else {
         let hint = match config::nearest(key, config::server_keys()) {
             Some(nearest) => format!("did you mean {nearest}?"),
@@ -243,6 +246,10 @@ pub(crate) fn explain_setting(key: &str, value: &str) -> Result<(), String> {
         };
         return Err(format!("unknown key '{key}'; {hint}"));
     };
+    // A variable is checked once a provider has resolved it.
+    if value.contains("${") {
+        return Ok(());
+    }
     known.validate(value).map_err(|why| format!("{why}; {}", known.suggestion(value)))
 }
 

@@ -65,8 +65,8 @@ table! {
     /// Minimum number of in-sync replicas, including the leader, required to accept a write with
     /// acks=all.
     "min.insync.replicas": int = "1", at_least(1), both, cluster_wide;
-    /// Providers that resolve configuration values from external sources.
-    "config.providers": list = "", both, cluster_wide, refused;
+    /// Names of the providers that resolve variables in other values from files or the environment.
+    "config.providers": list = "", both;
     /// Metrics reporter classes. Janus exposes Prometheus metrics instead.
     "metric.reporters": list = "org.apache.kafka.common.metrics.JmxReporter",
         both, cluster_wide, unused;

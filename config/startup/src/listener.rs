@@ -102,14 +102,13 @@ impl EnabledMechanism {
             return Ok(same.clone());
         }
         scope.check_classes("sasl.")?;
-        let options = jaas::options(mechanism, &scope.properties, section)
-            .map_err(|it| scope.sasl_error(it))?;
+        let options = scope.jaas_options(mechanism, section)?;
         // Taken literally, the reference itself would become a password.
         if let Some((name, _)) =
             options.iter().find(|(_, value)| value.starts_with("${") && value.ends_with('}'))
         {
-            let reason = format!("option {name} is a variable, which Janus does not expand");
-            return Err(scope.error("sasl.jaas.config", reason, "write the value itself"));
+            let reason = format!("option {name} is a variable of an unknown provider");
+            return Err(scope.error("sasl.jaas.config", reason, "add it to config.providers"));
         }
         let verifier = Verifier::new(mechanism, &scope.properties, &options)
             .map_err(|it| scope.sasl_error(it))?;

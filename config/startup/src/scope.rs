@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use authentication::{Mechanism, UnsupportedMechanism};
+use authentication::{Mechanism, UnsupportedMechanism, jaas};
 use config::{ConfigError, Settings};
 use tls::{Acceptor, Connector, Properties};
 
@@ -73,6 +73,25 @@ impl<'a> Scope<'a> {
             .map(str::parse::<Mechanism>)
             .collect();
         parsed.map_err(|error| self.error(key, error, UnsupportedMechanism::SUGGESTION))
+    }
+
+    /// The options of a mechanism's login module. Kafka reads `sasl.jaas.config` only with a
+    /// mechanism prefix, so without one it applies only if the JAAS file lacks that module.
+    pub(crate) fn jaas_options(
+        &self,
+        mechanism: Mechanism,
+        section: &[jaas::Entry],
+    ) -> Result<Properties, ConfigError> {
+        let (key, mut properties) = ("sasl.jaas.config", self.properties.clone());
+        if !self.settings.is_set_for_mechanism(self.listener, mechanism.name(), key)
+            && section.iter().any(|entry| entry.is_for(mechanism))
+            && properties.remove(key).is_some()
+        {
+            let reason = format!("the JAAS file takes precedence for {mechanism}");
+            let suggestion = "remove it, or use the prefix listener.name.NAME.MECHANISM.";
+            tracing::warn!("{}", self.error(key, reason, suggestion));
+        }
+        jaas::options(mechanism, &properties, section).map_err(|error| self.sasl_error(error))
     }
 
     /// The value of a numeric key that has a default; 0 if it is negative.

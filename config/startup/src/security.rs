@@ -170,8 +170,8 @@ impl Security {
             ));
         }
         let scope = Scope::new(settings, &listener.name, Some(mechanism));
-        let login = jaas::options(mechanism, &scope.properties, self.jaas_section(listener))
-            .and_then(|options| Login::new(mechanism, &scope.properties, &options));
+        let options = scope.jaas_options(mechanism, self.jaas_section(listener))?;
+        let login = Login::new(mechanism, &scope.properties, &options);
         self.inter_broker_login = Some(login.map_err(|error| scope.sasl_error(error))?);
         Ok(())
     }

@@ -117,3 +117,68 @@ fn variables_jaas_files_and_the_controller_protocol_take_effect() {
     assert_eq!(security.zookeeper.login, Some(("u".into(), "p".into())));
     assert!(security.controllers.connector.is_some());
 }
+
+fn accepts(listener: &ListenerSecurity, password: &str) -> bool {
+    let mut exchange = listener.mechanisms[0].verifier.start();
+    exchange.step(format!("\0a\0{password}").as_bytes(), 0, |_, _| None).is_ok()
+}
+
+#[test]
+fn only_an_entry_with_a_mechanism_prefix_overrides_the_jaas_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("KafkaServer {{ {PLAIN} }};")).unwrap();
+    let path = format!("janus.jaas.file={}", file.path().display());
+    for (prefix, overrides) in [
+        ("", false),
+        ("listener.name.sasl_plaintext.", false),
+        ("listener.name.sasl_plaintext.plain.", true),
+    ] {
+        let entry = format!("{prefix}sasl.jaas.config={}", PLAIN.replace("hunter2", "other"));
+        let (_, listener) = load(&[SASL, "sasl.enabled.mechanisms=PLAIN", &path, &entry]).unwrap();
+        assert_eq!(["other", "hunter2"].map(|it| accepts(&listener, it)), [overrides, !overrides]);
+    }
+}
+
+#[test]
+fn providers_supply_passwords_or_name_what_is_missing() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().display().to_string();
+    for (name, text) in [("allowed", "a=hunter2\nb=hunter"), ("digit", "2")] {
+        std::fs::write(directory.path().join(name), text).unwrap();
+    }
+    let package = "org.apache.kafka.common.config.provider";
+    let with = |password: &str| {
+        load(&[
+            SASL,
+            "sasl.enabled.mechanisms=PLAIN",
+            &format!(
+                "sasl.jaas.config={}",
+                PLAIN.replace("hunter2", &password.replace('@', &path))
+            ),
+            "config.providers=file,dir,env",
+            &format!("config.providers.file.class={package}.FileConfigProvider"),
+            &format!("config.providers.file.param.allowed.paths={path}/allowed"),
+            &format!("config.providers.dir.class={package}.DirectoryConfigProvider"),
+            &format!("KAFKA_CONFIG_PROVIDERS_ENV_CLASS={package}.EnvVarConfigProvider"),
+            "config.providers.env.param.allowlist.pattern=KAFKA_A",
+            "KAFKA_A=hunter2",
+            "KAFKA_AB=hunter2",
+        ])
+    };
+    for password in ["${file:@/allowed:a}", "${file:@/allowed:b}${dir:@:digit}", "${env:KAFKA_A}"] {
+        assert!(accepts(&with(password).unwrap().1, "hunter2"), "{password}");
+    }
+    for (password, expected) in [
+        ("${file:@/allowed:c}", "no such key"),
+        ("${file:@/digit:a}", "allowed.paths"),
+        ("${file:a}", "PATH:KEY"),
+        ("${dir:@:missing}", "No such file"),
+        ("${dir:@:./digit}", "not a file name"),
+        ("${env:KAFKA_AB}", "allowlist.pattern"),
+    ] {
+        let error = with(password).err().unwrap().to_string();
+        assert!(error.contains(expected) && !error.contains("hunter"), "{error}");
+    }
+    let custom = load(&["config.providers=vault", "config.providers.vault.class=a.B"]);
+    assert!(custom.err().unwrap().to_string().contains("config.providers.vault.class"));
+}

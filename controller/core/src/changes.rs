@@ -170,7 +170,7 @@ fn operations(request: &AlterConfigs) -> String {
 /// because it may hold a password.
 fn is_secret(name: &str) -> bool {
     let of_others = || config::group_keys().chain(config::client_metrics_keys());
-    let key = config::server_key(name).or_else(|| config::topic_key(name));
+    let key = config::known_key(name).or_else(|| config::topic_key(name));
     let key = key.or_else(|| of_others().find(|key| key.name == name));
     key.is_none_or(|key| key.is_sensitive())
 }

@@ -140,9 +140,7 @@ fn split(value: &str) -> impl Iterator<Item = &str> {
 fn list(resource: &ConfigResource, key: &str) -> (Option<Type>, &'static str) {
     let found = match resource {
         ConfigResource::Topic(_) => config::topic_key(key),
-        ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
-            config::server_key(key).or_else(|| Some(config::listener_key(key)?.1))
-        }
+        ConfigResource::Broker(_) | ConfigResource::BrokerDefault => config::known_key(key),
         ConfigResource::Group(_) => config::group_keys().find(|it| it.name == key),
         ConfigResource::ClientMetrics(_) => config::client_metrics_keys().find(|it| it.name == key),
     };

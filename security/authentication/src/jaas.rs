@@ -42,6 +42,16 @@ impl Entry {
         property(&self.options, "username").zip(property(&self.options, "password"))
     }
 
+    /// Whether this is the login module of a mechanism.
+    pub fn is_for(&self, mechanism: Mechanism) -> bool {
+        let class = match mechanism {
+            Mechanism::Plain => PLAIN,
+            Mechanism::ScramSha256 | Mechanism::ScramSha512 => SCRAM,
+            Mechanism::OAuthBearer => OAUTH,
+        };
+        self.class == class
+    }
+
     /// Rejects a login module whose behavior Janus does not implement.
     pub fn check_class(&self) -> Result<(), ConfigError> {
         if [PLAIN, SCRAM, OAUTH, DIGEST].contains(&self.class.as_str()) {
@@ -71,13 +81,8 @@ pub fn options(
         return entry.check_class().map(|()| entry.options);
     }
     section.iter().try_for_each(Entry::check_class)?;
-    let class = match mechanism {
-        Mechanism::Plain => PLAIN,
-        Mechanism::ScramSha256 | Mechanism::ScramSha512 => SCRAM,
-        Mechanism::OAuthBearer => OAUTH,
-    };
     // Reversed, so that the first entry wins.
-    let entries = section.iter().rev().filter(|entry| entry.class == class);
+    let entries = section.iter().rev().filter(|entry| entry.is_for(mechanism));
     Ok(entries.flat_map(|entry| entry.options.clone()).collect())
 }
 

@@ -8,6 +8,7 @@ mod framing;
 mod groups;
 mod jaas;
 mod properties;
+mod providers;
 mod requests;
 mod sasl;
 mod shard;
@@ -26,7 +27,7 @@ pub struct Target {
     heap_bytes: u64,
 }
 
-pub static TARGETS: [Target; 7] = [
+pub static TARGETS: [Target; 8] = [
     Target {
         name: "requests",
         seeds: requests::seeds,
@@ -42,6 +43,7 @@ pub static TARGETS: [Target; 7] = [
     },
     Target { name: "groups", seeds: groups::seeds, parse: groups::parse, heap_bytes: 16 * MIB },
     Target { name: "sasl", seeds: sasl::seeds, parse: sasl::parse, heap_bytes: MIB },
+    Target { name: "providers", seeds: providers::seeds, parse: providers::parse, heap_bytes: MIB },
     Target { name: "jaas", seeds: jaas::seeds, parse: jaas::parse, heap_bytes: MIB },
     Target {
         name: "properties",

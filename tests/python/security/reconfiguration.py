@@ -40,6 +40,13 @@ def dynamic(cluster: Cluster) -> None:
         eventually(key, lambda: broker.log().count("applied the dynamic") > before)
 
     certificates(broker, configs)
+    for key, error in [
+        ("clinet.ssl.client.auth", "unknown listener"),
+        ("sasl_ssl.ssl.client.auht", "unknown key"),
+        ("sasl_plaintext.ssl.client.auth", "without TLS"),
+        ("metrics.ssl.client.auth", "cannot be changed dynamically"),
+    ]:
+        assert error in configs.alter(f"listener.name.{key}", "required"), key
     assert "cannot be changed or removed" in configs.alter("listeners", broker.listeners("SASL_SSL"))
     apply("listeners", f"{broker.settings['listeners']},{broker.listeners('EXTRA')}")
     eventually("the added listener", lambda: not Connection(broker, "EXTRA").is_served())

@@ -2,6 +2,7 @@
 
 import select
 import time
+from pathlib import Path
 
 from confluent_kafka import Producer
 
@@ -30,8 +31,15 @@ def start(cluster: Cluster) -> Server:
         "janus.sasl.oauthbearer.allow.unsigned": "true",
     }
     cluster.start()
-    jaas = f'{module} username="alice" password="{PASSWORD}";'
-    write_properties("alice", {"security.protocol": LISTENER, "sasl.mechanism": "PLAIN", "sasl.jaas.config": jaas})
+    Path("passwords").write_text(f"alice={PASSWORD}")
+    client = {
+        "security.protocol": LISTENER,
+        "sasl.mechanism": "PLAIN",
+        "sasl.jaas.config": f'{module} username="alice" password="${{file:passwords:alice}}";',
+        "config.providers": "file",
+        "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
+    }
+    write_properties("alice", client)
     janus(broker, "topics create orders")
     return broker
 

@@ -8,6 +8,7 @@ use metadata::features::{GROUP_VERSION, TRANSACTION_VERSION};
 use metadata::{ClusterImage, ConfigResource, Partition};
 use metadata_zookeeper::Handover;
 use partition_log::{PartitionDirectory, checkpoint, find_legacy_segment};
+use security::{AclBinding, Operation, Permission, ResourceType};
 use serde::Serialize;
 
 #[derive(Debug, Default, Serialize)]
@@ -27,6 +28,12 @@ fn is_moving(partition: &Partition) -> bool {
     !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }
 
+fn allows_deleting_all_topics(acl: &AclBinding) -> bool {
+    acl.pattern.resource_type == ResourceType::Cluster
+        && acl.entry.permission == Permission::Allow
+        && matches!(acl.entry.operation, Operation::All | Operation::Delete)
+}
+
 impl Findings {
     pub(super) fn of_ensemble_for_janus(&mut self, handover: &Handover, has_authorizer: bool) {
         let image = &handover.image;
@@ -43,6 +50,14 @@ impl Findings {
             self.blockers.push(
                 "ZooKeeper has ACLs, but authorizer.class.name is not set; set it, or delete the ACLs".into(),
             );
+        }
+        for acl in
+            image.acls.find(&Default::default()).iter().filter(|it| allows_deleting_all_topics(it))
+        {
+            self.warnings.push(format!(
+                "the ACL {acl} will also allow deleting every topic, even against a denial, as in Kafka 4; \
+                 replace it with the operations that are needed"
+));
         }
         if let Some(moving) = partitions(image, is_moving) {
             self.blockers.push(format!("reassignments are in progress ({moving}); wait for them"));

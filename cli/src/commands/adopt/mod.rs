@@ -104,6 +104,17 @@ impl Adopt {
     }
 }
 
+/// The keys whose values the adoption itself needs.
+const INTERPRETED_KEYS: [&str; 7] = [
+    "broker.id",
+    "inter.broker.listener.name",
+    "listener.security.protocol.map",
+    "log.dir",
+    "log.dirs",
+    "security.inter.broker.protocol",
+    "zookeeper.connect",
+];
+
 /// One Kafka broker, as Janus would run it.
 struct Examined {
     identity: Identity,
@@ -201,6 +212,10 @@ impl Plan {
                 (key, value) => properties.insert(key.trim().into(), value.trim().into()),
             };
         }
+        // Other variables stay, so that the new files contain no passwords.
+        let mut resolved = config::providers::resolve_all(&properties)
+            .map_err(|error| Usage::new(format!("{}: {error}", self.config.display())))?;
+        properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));
         if properties.contains_key("process.roles") || !properties.contains_key("zookeeper.connect")
         {
             return Err(Usage::new(format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use config::providers::is_provider_key;
 use config::{Scope, Usage, known_key, parse_host_port, server_key};
 
 pub(super) type Properties = BTreeMap<String, String>;
@@ -50,6 +51,7 @@ impl Translation {
         all.entry(AFTER_MAX.into()).or_insert_with(|| i64::MAX.to_string());
         let has_no_effect = |key: &String, _: &mut String| {
             known_key(key).is_some_and(|it| matches!(it.usage, Usage::Unused | Usage::Retired))
+                || is_ignored_by_kafka(key)
         };
         let dropped = all.extract_if(.., has_no_effect).map(|(key, _)| key).collect();
 
@@ -109,7 +111,9 @@ impl Translation {
             let is_of_broker_listener = key.starts_with("sasl.")
                 || key.starts_with("listener.name.") && !key.starts_with(&own_prefix);
             // Unknown keys are reported once, for the broker.
-            !is_of_broker_listener && !BROKER_ONLY.contains(&&**key) && known_key(key).is_some()
+            !is_of_broker_listener
+                && !BROKER_ONLY.contains(&&**key)
+                && (known_key(key).is_some() || is_provider_key(key))
         });
         let port = parse_host_port(endpoint).map_or(0, |(_, port)| port);
         properties.extend(
@@ -130,6 +134,13 @@ impl Translation {
         properties.retain(|key, _| known_key(key).is_none_or(|it| it.scope != scope));
         properties
     }
+}
+
+/// A Kafka broker reads `sasl.jaas.config` only with a listener and a mechanism prefix. In Janus,
+/// another entry could admit users that Kafka rejects.
+fn is_ignored_by_kafka(key: &str) -> bool {
+    known_key(key).is_some_and(|it| it.name == "sasl.jaas.config")
+        && config::listener_key(key).is_none_or(|(scope, _)| !scope.contains('.'))
 }
 
 /// In the syntax of Java's `Properties`.
@@ -204,6 +215,19 @@ mod tests {
         assert_eq!(controller["listeners"], "JANUS_CONTROLLER://:9093");
         assert_eq!(controller["listener.name.janus_controller.ssl.keystore.location"], "/key");
         assert!(!controller.contains_key("listener.name.inner.ssl.keystore.location"));
+    }
+
+    #[test]
+    fn logins_that_kafka_ignores_are_dropped_and_providers_are_kept() {
+        let translation = translate(
+            "sasl.jaas.config=a
+             listener.name.x.sasl.jaas.config=b
+             listener.name.x.plain.sasl.jaas.config=c
+             config.providers.file.class=d",
+        );
+        assert_eq!(translation.dropped, ["listener.name.x.sasl.jaas.config", "sasl.jaas.config"]);
+        let controller = translation.controller(101, "a:9093", Path::new("/meta"));
+        assert_eq!(controller["config.providers.file.class"], "d");
     }
 
     #[test]

@@ -1,0 +1,169 @@
+//! Kafka's config providers (KIP-421), which replace `${PROVIDER:[PATH:]KEY}` in values.
+//!
+//! Errors name the variable, but never a resolved value.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use regex::Regex;
+
+use crate::client_properties;
+use crate::key::elements;
+
+/// The key that lists the providers, and the prefix of their settings.
+pub const KEY: &str = "config.providers";
+const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+const VALUE_BYTES_MAX: usize = 4 << 20;
+
+type Properties = BTreeMap<String, String>;
+
+/// A provider or a variable that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}; {suggestion}")]
+pub struct Error {
+    pub reason: String,
+    pub suggestion: &'static str,
+}
+
+/// The providers of one configuration, by name.
+#[derive(Default)]
+pub struct Providers(BTreeMap<String, Provider>);
+
+enum Provider {
+    File(AllowedPaths),
+    Directory(AllowedPaths),
+    Environment(Properties),
+}
+
+/// Empty if every path is allowed.
+struct AllowedPaths(Vec<PathBuf>);
+
+impl Providers {
+    /// Creates the providers that `properties` declares.
+    pub fn new(properties: &Properties, environment: &Properties) -> Result<Self, Error> {
+        let names = elements(properties.get(KEY).map_or("", String::as_str));
+        let providers =
+            names.map(|name| Ok((name.to_owned(), Provider::new(name, properties, environment)?)));
+        providers.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Replaces the variables in the value of `key`. As in Kafka, text that names no declared
+    /// provider is kept, and a replacement is not searched for variables.
+    pub fn resolve(&self, key: &str, value: &str) -> Result<String, Error> {
+        let (mut resolved, mut rest) = (String::new(), value);
+        while let Some((before, tail)) = rest.split_once("${")
+            && let Some((variable, after)) = tail.split_once('}')
+        {
+            resolved += before;
+            rest = after;
+            let declared =
+                variable.split_once(':').and_then(|(name, it)| Some((self.0.get(name)?, it)));
+            let Some((provider, location)) = declared else {
+                resolved.extend(["${", variable, "}"]);
+                continue;
+            };
+            let error = |reason: String| Error {
+                reason: format!(
+                    "{}: cannot resolve ${{{}}}: {reason}",
+                    text::escape(key),
+                    text::escape(variable)
+                ),
+                suggestion: "correct the variable, or provide its value",
+            };
+            let (path, name) = location.split_once(':').unwrap_or(("", location));
+            resolved += &provider.get(Path::new(path), name).map_err(error)?;
+            if resolved.len() > VALUE_BYTES_MAX {
+                return Err(error("the value exceeds 4 MiB".into()));
+            }
+        }
+        Ok(resolved + rest)
+    }
+}
+
+/// Replaces the variables in all values, and removes the settings of the providers.
+pub fn resolve_all(properties: &Properties) -> Result<Properties, Error> {
+    let providers = Providers::new(properties, &crate::environment().collect())?;
+    let others = properties.iter().filter(|(key, _)| !is_provider_key(key));
+    others
+        .map(|(key, value)| Ok((key.clone(), providers.resolve(key, value)?.trim().into())))
+        .collect()
+}
+
+/// Whether a key declares or configures a provider.
+pub fn is_provider_key(name: &str) -> bool {
+    name.strip_prefix(KEY).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+impl Provider {
+    fn new(name: &str, properties: &Properties, environment: &Properties) -> Result<Self, Error> {
+        let get = |suffix: &str| properties.get(&format!("{KEY}.{name}.{suffix}"));
+        let error = |problem: &str, suggestion| Error {
+            reason: format!("{KEY}.{}.{problem}", text::escape(name)),
+            suggestion,
+        };
+        let allowed_paths = || {
+            let paths = get("param.allowed.paths").into_iter().flat_map(|it| elements(it));
+            paths.map(std::fs::canonicalize).collect::<Result<_, _>>().map(AllowedPaths).map_err(
+                |cause| error(&format!("param.allowed.paths: {cause}"), "list paths that exist"),
+            )
+        };
+        match get("class").and_then(|class| class.strip_prefix(PACKAGE)) {
+            Some("FileConfigProvider") => allowed_paths().map(Self::File),
+            Some("DirectoryConfigProvider") => allowed_paths().map(Self::Directory),
+            Some("EnvVarConfigProvider") => {
+                let mut variables = environment.clone();
+                if let Some(pattern) = get("param.allowlist.pattern") {
+                    let pattern = Regex::new(&format!("^(?:{pattern})$")).map_err(|_| {
+                        error(
+                            "param.allowlist.pattern is invalid",
+                            "use a regular expression without lookaround",
+                        )
+                    })?;
+                    variables.retain(|name, _| pattern.is_match(name));
+                }
+                Ok(Self::Environment(variables))
+            }
+            _ => Err(error(
+                "class is missing or not supported",
+                "use FileConfigProvider, DirectoryConfigProvider or EnvVarConfigProvider of \
+                 org.apache.kafka.common.config.provider",
+            )),
+        }
+    }
+
+    fn get(&self, path: &Path, name: &str) -> Result<String, String> {
+        match (self, path.as_os_str().is_empty()) {
+            (Self::Environment(variables), true) => variables
+                .get(name)
+                .cloned()
+                .ok_or_else(|| "it is not set, or does not match allowlist.pattern".into()),
+            (Self::Environment(_), false) => Err("this provider takes no path".into()),
+            (_, true) => Err("this provider needs PATH:KEY".into()),
+            (Self::File(allowed), _) => {
+                let values = client_properties::read(&allowed.file(path)?);
+                values
+                    .map_err(|error| error.to_string())?
+                    .remove(name)
+                    .ok_or_else(|| "the file has no such key".into())
+            }
+            (Self::Directory(_), _) if name.contains('/') => {
+                Err("the key is not a file name".into())
+            }
+            (Self::Directory(allowed), _) => {
+                text::read_at_most(allowed.file(&path.join(name))?, VALUE_BYTES_MAX as u64)
+                    .map_err(|it| it.error.to_string())
+            }
+        }
+    }
+}
+
+impl AllowedPaths {
+    /// Resolves links, and checks that the path is an allowed, regular file.
+    fn file(&self, path: &Path) -> Result<PathBuf, String> {
+        let path = path.canonicalize().map_err(|error| error.to_string())?;
+        if !self.0.is_empty() && !self.0.iter().any(|allowed| path.starts_with(allowed)) {
+            return Err("the file is outside of allowed.paths".into());
+        }
+        if path.is_file() { Ok(path) } else { Err("it is not a regular file".into()) }
+    }
+}
