@@ -8,6 +8,7 @@ use config::{ConfigError, ConfigErrors, Listener, Listeners, SecurityProtocol, S
 use metadata::control::AlterConfigs;
 use metadata::{ClusterImage, ConfigResource};
 use startup::{ListenerSecurity, Security};
+use tls::Trial;
 use tokio::sync::watch;
 
 /// The dynamic keys that affect the network.
@@ -112,6 +113,14 @@ impl Network {
             return Err(ConfigErrors { errors }.into());
         }
         let (current, (_, next)) = (self.config(), self.prepare(dynamic)?);
+        let inter_broker = |config: &NetworkConfig| {
+            config.listeners.get(&self.registered.inter_broker)?.security.tls.clone()
+        };
+        if let Some((old, new)) = inter_broker(&current).zip(inter_broker(&next)) {
+            new.stores()
+                .check_replacement(old.stores(), Trial::ClientAndServer)
+                .map_err(|error| InvalidConfig(error.to_string()))?;
+        }
         for listener in next.listeners.values().map(|it| &it.listener) {
             if current.listeners.values().all(|it| it.listener.port != listener.port) {
                 let bound =
@@ -133,11 +142,9 @@ impl Network {
         for ConfigError { reason, suggestion, .. } in self.ineffective_keys(dynamic) {
             tracing::warn!("dynamic configuration: {reason}; {suggestion}");
         }
-        if let Some(connector) = &self.security.inter_broker_tls {
-            let properties = settings.listener_properties(&self.registered.inter_broker, None);
-            connector
-                .stores()
-                .reconfigure(&properties)
+        if let Some(listener) = self.registered.named(&self.registered.inter_broker) {
+            self.security
+                .reconfigure_inter_broker(&settings, listener)
                 .map_err(|error| InvalidConfig(error.to_string()))?;
         }
         self.publish(next);
@@ -244,7 +251,11 @@ impl Network {
         }
         for (name, config) in &next.listeners {
             if let Some(acceptor) = &config.security.tls {
-                reloader.watch(name, acceptor.stores());
+                reloader.watch(
+                    name,
+                    acceptor.stores(),
+                    config.is_inter_broker.then_some(Trial::ClientAndServer),
+                );
             }
         }
         self.current.send_replace(Arc::new(next));

@@ -3,6 +3,15 @@
 use telemetry::{Kind, Page};
 
 use crate::metrics::{Connections, Metrics};
+use crate::network::NetworkConfig;
+
+pub(super) fn write_missing_keys(network: &NetworkConfig, page: &mut Page) {
+    let help = "1 while a listener cannot verify tokens, because it has not loaded the JWKS";
+    let mut family = page.family("janus_oauth_keys_missing", Kind::Gauge, help);
+    for (name, listener) in &network.listeners {
+        family.sample(&[("listener", name)], u8::from(listener.security.lacks_keys()));
+    }
+}
 
 pub(super) fn write(metrics: &Metrics, page: &mut Page) {
     let listeners = metrics.listeners();

@@ -79,6 +79,10 @@ impl Observed for Observer {
 
     fn in_sync(&self) -> Result<(), String> {
         self.ready()?;
+        let network = self.broker.network.config();
+        if let Some((name, _)) = network.listeners.iter().find(|(_, it)| it.security.lacks_keys()) {
+            return Err(format!("listener {name} has not loaded the OAuth provider's keys"));
+        }
         let (image, me) = (self.broker.image(), self.broker.options.id);
         let mut behind = image.partitions_on(me).filter(|it| {
             it.leader.is_some() && !it.isr.contains(&me) && !it.adding_replicas.contains(&me)
@@ -91,6 +95,7 @@ impl Observed for Observer {
         metrics.topics.write(page);
         metrics.requests.write(page);
         connections::write(metrics, page);
+        connections::write_missing_keys(&self.broker.network.config(), page);
         let build = &self.broker.build;
         let supported = metadata::features::TABLE.supported(build.max_level);
         let image = self.broker.image();

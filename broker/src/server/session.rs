@@ -183,6 +183,10 @@ impl Session {
             {
                 return Some(Action::Close);
             }
+            Some(it) if it.verifier.lacks_keys() => {
+                self.report("the keys from sasl.oauthbearer.jwks.endpoint.url are not loaded yet");
+                return Some(Action::Close);
+            }
             Some(chosen) => Login::Client(chosen.clone(), chosen.verifier.start()),
         };
         self.state = State::Exchange { login, raw: header.api_version == 0 };

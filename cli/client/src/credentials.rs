@@ -158,10 +158,13 @@ impl Credentials {
     /// The same identity as librdkafka settings, which contain secrets. librdkafka reads no JKS, so stores become PEM.
     pub fn librdkafka(&self) -> Vec<(String, String)> {
         let mut settings = vec![(PROTOCOL, self.protocol().to_owned())];
-        if let Some(pem) = self.tls.as_ref().map(tls::Connector::pem) {
+        if let Some(connector) = &self.tls {
+            let pem = connector.pem();
             let algorithm = if pem.verify_hostname { "https" } else { "none" };
             settings.push(("ssl.endpoint.identification.algorithm", algorithm.into()));
-            settings.extend(pem.trusted.map(|trusted| ("ssl.ca.pem", trusted)));
+            // A statically linked OpenSSL does not know where this system keeps its authorities.
+            let authorities = Some(connector.authorities()).filter(|it| !it.is_empty());
+            settings.extend(authorities.map(|it| ("ssl.ca.pem", it)));
             if let Some((chain, key)) = pem.identity {
                 settings.extend([("ssl.certificate.pem", chain), ("ssl.key.pem", key)]);
             }
@@ -196,6 +199,13 @@ mod tests {
         assert!(matches!(load(&[(PROTOCOL, "TLS")]), Err(Reason::InvalidProtocol)));
         let librdkafka = [(PROTOCOL, "ssl"), ("ssl.ca.location", "ca.pem")];
         assert!(matches!(load(&librdkafka), Err(Reason::Librdkafka(..))));
+    }
+
+    #[test]
+    fn librdkafka_gets_the_authorities_of_the_system() {
+        let credentials = load(&[(PROTOCOL, "SSL")]).unwrap();
+        let passed = BTreeMap::from_iter(credentials.librdkafka()).remove("ssl.ca.pem");
+        assert_eq!(passed.unwrap_or_default(), credentials.tls.unwrap().authorities());
     }
 
     #[test]

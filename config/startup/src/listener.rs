@@ -30,6 +30,11 @@ pub struct EnabledMechanism {
 }
 
 impl ListenerSecurity {
+    /// Whether OAUTHBEARER is enabled, but its JWKS has not been fetched yet.
+    pub fn lacks_keys(&self) -> bool {
+        self.mechanisms.iter().any(|it| it.verifier.lacks_keys())
+    }
+
     pub(crate) fn load(
         settings: &Settings,
         listener: &Listener,
@@ -37,7 +42,7 @@ impl ListenerSecurity {
         previous: Option<&Self>,
     ) -> Result<Self, ConfigError> {
         let (protocol, mut loaded) = (listener.security_protocol, Self::default());
-        let mut scope = Scope::new(settings, &listener.name, None);
+        let scope = Scope::of_listener(settings, listener);
         if protocol != SecurityProtocol::Plaintext || settings.authorizer().is_some() {
             scope.check_classes("principal.")?;
         }
@@ -54,7 +59,6 @@ impl ListenerSecurity {
                     "remove the setting",
                 ));
             }
-            scope = scope.own_client_auth();
             loaded.login_bytes_max = scope.number("sasl.server.max.receive.size") as usize;
             let known = previous.map_or(&[][..], |it| &it.mechanisms);
             for mechanism in scope.mechanisms()? {

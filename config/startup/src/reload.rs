@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use grpc::auth::Secret;
 use telemetry::{Kind, Page};
-use tls::Stores;
+use tls::{Stores, Trial};
 
 /// The credentials in use, by name. A thread polls them from the first one until this is dropped.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ struct Entry {
 
 #[derive(Clone)]
 enum Credential {
-    Stores(Stores),
+    Stores(Stores, Option<Trial>),
     Secret(Secret, PathBuf),
 }
 
@@ -49,12 +49,12 @@ impl Reloader {
         Self(Arc::new(Shared { interval, thread: Once::new(), entries: Mutex::default() }))
     }
 
-    /// Replaces any earlier stores of this name.
-    pub fn watch(&self, name: &str, stores: &Stores) {
-        if let Some(warning) = stores.warning() {
+    /// Replaces any earlier stores of this name. Those for connections between servers have a `trial`.
+    pub fn watch(&self, name: &str, stores: &Stores, trial: Option<Trial>) {
+        if let Some(warning) = stores.warning().or_else(|| stores.check(trial?).err()) {
             tracing::warn!("{name}: {warning}");
         }
-        self.insert(name, Credential::Stores(stores.clone()));
+        self.insert(name, Credential::Stores(stores.clone(), trial));
     }
 
     pub fn forget(&self, name: &str) {
@@ -88,7 +88,7 @@ impl Reloader {
         let mut expiry =
             page.family("janus_certificate_expiry_timestamp_seconds", Kind::Gauge, help);
         for (name, entry) in entries.iter() {
-            let Credential::Stores(stores) = &entry.credential else { continue };
+            let Credential::Stores(stores, _) = &entry.credential else { continue };
             for (store, certificates) in
                 [("keystore", stores.chain()), ("truststore", stores.trusted())]
             {
@@ -142,7 +142,8 @@ impl Shared {
 impl Credential {
     fn reload(&self) -> Result<bool, Box<dyn Error>> {
         Ok(match self {
-            Self::Stores(stores) => stores.reload()?,
+            Self::Stores(stores, None) => stores.reload()?,
+            Self::Stores(stores, Some(trial)) => stores.reload_after(*trial)?,
             Self::Secret(secret, path) => secret.reload(path)?,
         })
     }

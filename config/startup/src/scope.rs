@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use authentication::{Mechanism, UnsupportedMechanism, jaas};
-use config::{ConfigError, Settings};
+use config::{ConfigError, Listener, Settings};
 use tls::{Acceptor, Connector, Properties};
 
 /// The classes in `org.apache.kafka.common.security` whose behavior Janus implements.
@@ -45,6 +45,11 @@ impl<'a> Scope<'a> {
             mechanism,
             properties: settings.listener_properties(listener, mechanism),
         }
+    }
+
+    pub(crate) fn of_listener(settings: &'a Settings, listener: &'a Listener) -> Self {
+        let scope = Self::new(settings, &listener.name, None);
+        if listener.security_protocol.has_sasl() { scope.own_client_auth() } else { scope }
     }
 
     /// Ignores an unprefixed `ssl.client.auth`, which is only for SSL listeners (KIP-684).

@@ -7,7 +7,7 @@ use authentication::client::Login;
 use authentication::{Mechanism, UnsupportedMechanism, jaas};
 use config::{ConfigError, ConfigErrors, Listener, METRICS_LISTENER, Role, Server, Settings};
 use grpc::auth::Secret;
-use tls::{Acceptor, Connector};
+use tls::{Acceptor, Connector, Trial};
 use tokio::net::TcpListener;
 
 use crate::listener::ListenerSecurity;
@@ -54,7 +54,7 @@ impl Security {
         if settings.bool("janus.metrics.ssl.enable") {
             let acceptor =
                 Scope::new(settings, METRICS_LISTENER, None).own_client_auth().acceptor()?;
-            security.reloader.watch(METRICS_LISTENER, acceptor.stores());
+            security.reloader.watch(METRICS_LISTENER, acceptor.stores(), None);
             security.metrics = Some(acceptor);
         }
         if let Some(listener) = listeners.named(&listeners.inter_broker) {
@@ -84,6 +84,16 @@ impl Security {
         previous: Option<&ListenerSecurity>,
     ) -> Result<ListenerSecurity, ConfigError> {
         ListenerSecurity::load(settings, listener, self.jaas_section(listener), previous)
+    }
+
+    /// Applies the dynamic settings of the inter-broker listener to connections to other brokers.
+    pub fn reconfigure_inter_broker(
+        &self,
+        settings: &Settings,
+        listener: &Listener,
+    ) -> Result<(), tls::Error> {
+        let Some(connector) = &self.inter_broker_tls else { return Ok(()) };
+        connector.stores().reconfigure(&Scope::of_listener(settings, listener).properties).map(drop)
     }
 
     /// Adds TLS and the security metrics to a bound `janus.metrics.listener`.
@@ -120,13 +130,14 @@ impl Security {
         }
         if protocol.has_tls() {
             let connector = scope.connector()?;
-            self.reloader.watch("controller-client", connector.stores());
+            let trial = if role == Role::Broker { Trial::Client } else { Trial::ClientAndServer };
+            self.reloader.watch("controller-client", connector.stores(), Some(trial));
             self.controllers.connector = Some(connector);
         }
         let is_optional = settings.bool("janus.controller.ssl.optional");
         if role == Role::Controller && (protocol.has_tls() || is_optional) {
             let acceptor = scope.acceptor()?;
-            self.reloader.watch(name, acceptor.stores());
+            self.reloader.watch(name, acceptor.stores(), Some(Trial::ClientAndServer));
             self.controllers.acceptor = Some(acceptor);
             self.controllers.is_optional = is_optional;
             if is_optional {
@@ -143,10 +154,10 @@ impl Security {
         settings: &Settings,
         listener: &Listener,
     ) -> Result<(), ConfigError> {
-        let scope = Scope::new(settings, &listener.name, None);
+        let scope = Scope::of_listener(settings, listener);
         if listener.security_protocol.has_tls() {
             let connector = scope.connector()?;
-            self.reloader.watch("broker-client", connector.stores());
+            self.reloader.watch("broker-client", connector.stores(), Some(Trial::ClientAndServer));
             self.inter_broker_tls = Some(connector);
         }
         let secret_suffices = self.secret.is_some() && !settings.is_set(INTER_BROKER_MECHANISM);

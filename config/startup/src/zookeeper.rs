@@ -16,7 +16,7 @@ pub(crate) fn load(
     let tls =
         settings.bool("zookeeper.ssl.client.enable").then(|| connector(settings)).transpose()?;
     if let Some(tls) = &tls {
-        reloader.watch("zookeeper-client", tls.stores());
+        reloader.watch("zookeeper-client", tls.stores(), None);
     }
     let (login, set_acl) = (login(settings, file)?, settings.bool("zookeeper.set.acl"));
     if set_acl && login.is_none() && tls.as_ref().is_none_or(|tls| tls.stores().chain().is_empty())

@@ -6,6 +6,7 @@
 pub mod client;
 mod error;
 pub mod jaas;
+mod jwk;
 mod mapping;
 mod mechanism;
 pub mod oauth;

@@ -3,10 +3,9 @@
 use std::sync::{PoisonError, RwLock};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
 use serde_json::Value;
 
+use crate::jwk::Key;
 use crate::{ConfigError, Error, Properties, property};
 
 pub const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
@@ -28,12 +27,6 @@ pub struct Validator {
     scope_claim: String,
     scopes: Vec<String>,
     clock_skew_ms: i64,
-}
-
-struct Key {
-    id: Value,
-    algorithm: Value,
-    key: DecodingKey,
 }
 
 impl Validator {
@@ -86,6 +79,12 @@ impl Validator {
         Ok(())
     }
 
+    pub(crate) fn lacks_keys(&self) -> bool {
+        self.keys
+            .as_ref()
+            .is_some_and(|keys| keys.read().unwrap_or_else(PoisonError::into_inner).is_empty())
+    }
+
     /// Returns the subject and the expiry time.
     pub(crate) fn validate(&self, token: &str, now_ms: i64) -> Result<(String, i64), Error> {
         let claims = self.verify_signature(token)?;
@@ -94,6 +93,7 @@ impl Validator {
         let expires_ms =
             time_ms(&claims["exp"]).ok_or(Error::InvalidToken("it has no exp claim"))?;
         require(now_ms.saturating_sub(self.clock_skew_ms) < expires_ms, "it has expired")?;
+        require(self.keys.is_none() || claims["iat"].is_number(), "it has no iat claim")?;
         let started = time_ms(&claims["nbf"])
             .is_some_and(|start| start <= now_ms.saturating_add(self.clock_skew_ms));
         require(started || claims["nbf"].is_null(), "it is not valid yet")?;
@@ -134,29 +134,10 @@ impl Validator {
         let mut candidates =
             keys.iter().filter(|key| header["kid"].is_null() || header["kid"] == key.id).peekable();
         candidates.peek().ok_or(Error::UnknownKey)?;
-        candidates
-            .filter(|key| key.algorithm.is_null() || key.algorithm == header["alg"])
-            .find_map(|key| key.verify(token))
-            .ok_or(Error::InvalidToken("its signature is wrong"))
-    }
-}
-
-impl Key {
-    /// Skips symmetric keys: anyone who can read the key set could sign with them.
-    fn new(json: &Value) -> Option<Self> {
-        let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
-        let key = DecodingKey::from_jwk(&jwk).ok()?;
-        let is_usable = key.family() != AlgorithmFamily::Hmac && json["use"] != "enc";
-        is_usable.then(|| Self { id: json["kid"].clone(), algorithm: json["alg"].clone(), key })
-    }
-
-    /// Checks only the signature, because the library would check the claims against the system clock.
-    fn verify(&self, token: &str) -> Option<Value> {
-        let mut validation = Validation::new_for_family(self.key.family());
-        validation.required_spec_claims.clear();
-        validation.validate_exp = false;
-        validation.validate_aud = false;
-        jsonwebtoken::decode(token, &self.key, &validation).ok().map(|data| data.claims)
+        if !candidates.any(|key| key.has_signed(token, &header["alg"])) {
+            return Err(Error::InvalidToken("its signature is wrong"));
+        }
+        section(token, 1)
     }
 }
 

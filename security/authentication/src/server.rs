@@ -54,6 +54,11 @@ impl Verifier {
         })
     }
 
+    /// Whether valid tokens would be rejected, because no key set has been loaded yet.
+    pub fn lacks_keys(&self) -> bool {
+        matches!(self, Self::OAuthBearer(validator) if validator.lacks_keys())
+    }
+
     pub fn start(&self) -> Exchange {
         Exchange(State::Started(self.clone()))
     }

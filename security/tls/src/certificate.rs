@@ -29,6 +29,10 @@ pub struct Certificate {
     pub not_after: i64,
     pub(crate) is_v1: bool,
     pub(crate) is_ca: bool,
+    /// What the key usage and the extended key usage allow. A missing extension allows everything.
+    pub(crate) signs_certificates: bool,
+    pub(crate) signs_handshakes: bool,
+    pub(crate) authenticates_clients: bool,
     /// The common name, if there is no DNS subject alternative name.
     pub(crate) fallback_host: Option<String>,
     /// The DNS names and IP addresses among the subject alternative names.
@@ -43,12 +47,20 @@ impl Certificate {
         let names = names.as_ref().map_or(&[][..], |it| &it.value.general_names);
         let has_dns_name = names.iter().any(|name| matches!(name, GeneralName::DNSName(_)));
         let common_name = parsed.subject().iter_common_name().last();
+        let (usage, purposes) = (parsed.key_usage(), parsed.extended_key_usage());
         Some(Self {
             subject: distinguished_name(parsed.subject())?,
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
             is_v1: parsed.version() == X509Version::V1,
             is_ca: parsed.is_ca(),
+            signs_certificates: usage
+                .as_ref()
+                .is_ok_and(|it| it.as_ref().is_none_or(|it| it.value.key_cert_sign())),
+            signs_handshakes: usage
+                .is_ok_and(|it| it.is_none_or(|it| it.value.digital_signature())),
+            authenticates_clients: purposes
+                .is_ok_and(|it| it.is_none_or(|it| it.value.any || it.value.client_auth)),
             fallback_host: common_name
                 .filter(|_| !has_dns_name)
                 .and_then(|name| text(name.attr_value())),

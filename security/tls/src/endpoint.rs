@@ -11,7 +11,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::context::{Config, Context, Inputs, Side, system_roots};
 use crate::stores::pem::encode_certificates;
 use crate::stream::{ReadAhead, Stream};
-use crate::{Certificate, Error, Pem, Properties};
+use crate::{Certificate, Error, Pem, Properties, Trial};
 
 /// The key store and trust store of an [`Acceptor`] or [`Connector`]. Clones share them.
 #[derive(Clone)]
@@ -35,8 +35,27 @@ impl Stores {
         self.reconfigure(&self.context().inputs.properties)
     }
 
+    /// [`Stores::reload`] that does not replace stores that pass the trial with ones that fail it.
+    pub fn reload_after(&self, trial: Trial) -> Result<bool, Error> {
+        self.replace(&self.context().inputs.properties, Some(trial))
+    }
+
+    /// Fails if a server with the same stores would reject this one.
+    pub fn check(&self, trial: Trial) -> Result<(), Error> {
+        trial.run(&self.context())
+    }
+
+    /// Fails if these stores fail a trial that the previous ones pass.
+    pub fn check_replacement(&self, previous: &Self, trial: Trial) -> Result<(), Error> {
+        trial.compare(&previous.context(), &self.context())
+    }
+
     /// [`Stores::reload`] with other properties.
     pub fn reconfigure(&self, properties: &Properties) -> Result<bool, Error> {
+        self.replace(properties, None)
+    }
+
+    fn replace(&self, properties: &Properties, trial: Option<Trial>) -> Result<bool, Error> {
         let (inputs, current) = (Inputs::read(properties)?, self.context());
         if inputs == current.inputs {
             return Ok(false);
@@ -45,6 +64,9 @@ impl Stores {
         if next.chain != current.chain {
             next.check_validity()?;
             next.check_hosts(&current)?;
+        }
+        if let Some(trial) = trial {
+            trial.compare(&current, &next)?;
         }
         self.current.send_replace(Arc::new(next));
         Ok(true)
@@ -131,7 +153,7 @@ impl Acceptor {
         };
         match Box::pin(TlsAcceptor::from(config.clone()).accept(ReadAhead::new(socket))).await {
             Ok(stream) => Ok(Stream::encrypted(stream.into())),
-            Err(error) if is_tls => Err(error),
+            Err(error) if is_tls => Err(io::Error::new(error.kind(), explain(&error))),
             Err(_) => {
                 Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"))
             }
@@ -172,8 +194,13 @@ impl Connector {
         let handshake =
             Box::pin(TlsConnector::from(config.clone()).connect(name, ReadAhead::new(socket)));
         let stream = handshake.await.map_err(|error| {
-            io::Error::new(error.kind(), format!("TLS handshake failed: {error}"))
+            io::Error::new(error.kind(), format!("TLS handshake failed: {}", explain(&error)))
         })?;
         Ok(Stream::encrypted(stream.into()))
     }
+}
+
+fn explain(error: &io::Error) -> String {
+    let of_tls = error.get_ref().and_then(|it| it.downcast_ref());
+    of_tls.map_or_else(|| error.to_string(), crate::chain::explain)
 }

@@ -8,6 +8,7 @@
 //! `certificate` formats names as Java does. Revocation lists and session resumption are not supported.
 
 mod certificate;
+mod chain;
 mod context;
 mod endpoint;
 mod error;
@@ -16,6 +17,7 @@ pub mod http;
 pub mod issue;
 mod stores;
 mod stream;
+mod trial;
 mod verify;
 mod zookeeper;
 
@@ -25,6 +27,7 @@ pub use endpoint::{Acceptor, Connector, Stores};
 pub use error::Error;
 pub use handshakes::{Handshake, Handshakes};
 pub use stream::Stream;
+pub use trial::Trial;
 pub use zookeeper::ZooKeeperSecurity;
 
 /// Settings by their Kafka names, without a listener prefix.

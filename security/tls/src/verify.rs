@@ -1,33 +1,28 @@
 //! Verifies the certificates of peers.
 //!
-//! rustls validates chains and signatures. Two rules of Java are added, since Kafka deployments rely on
+//! `chain` and rustls do the validation. Two rules of Java are added, since Kafka deployments rely on
 //! them: a certificate that is itself in the trust store is trusted, and the common name identifies a
 //! host whose certificate has no DNS name.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    SignatureScheme,
-};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use crate::Certificate;
+use crate::chain::Trust;
+use crate::context::Side;
 use crate::stores::Certificates;
 
 #[derive(Debug)]
 pub(crate) struct Verifier {
-    trusted: Certificates,
-    /// Only the trusted certificates that may issue others.
-    roots: Arc<RootCertStore>,
+    trust: Trust,
     subjects: Vec<DistinguishedName>,
-    /// `None` if there are no roots.
-    clients: Option<Arc<dyn ClientCertVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
     pub(crate) verify_hostname: bool,
     pub(crate) require_client_certificate: bool,
@@ -35,29 +30,15 @@ pub(crate) struct Verifier {
 
 impl Verifier {
     pub(crate) fn new(trusted: Certificates, provider: &Arc<CryptoProvider>) -> Self {
-        let (mut all, mut roots) = (RootCertStore::empty(), RootCertStore::empty());
+        let mut all = RootCertStore::empty();
         all.add_parsable_certificates(trusted.iter().cloned());
-        let issuers = trusted
-            .iter()
-            .filter(|der| Certificate::parse(der).is_some_and(|it| it.is_ca || it.is_v1));
-        roots.add_parsable_certificates(issuers.cloned());
-        let roots = Arc::new(roots);
         Self {
-            trusted,
+            trust: Trust::new(trusted, provider.signature_verification_algorithms),
             subjects: all.subjects(),
-            clients: WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-                .build()
-                .ok(),
-            roots,
             algorithms: provider.signature_verification_algorithms,
             verify_hostname: true,
             require_client_certificate: true,
         }
-    }
-
-    fn is_pinned(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
-        self.trusted.iter().any(|trusted| **trusted == **der)
-            && Certificate::parse(der).is_some_and(|it| it.is_valid_at(now.as_secs()))
     }
 }
 
@@ -108,18 +89,9 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(leaf)?;
-        if !self.is_pinned(leaf, now) {
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &self.roots,
-                issuers,
-                now,
-                self.algorithms.all,
-            )?;
-        }
+        self.trust.verify(Side::Server, leaf, issuers, now)?;
         if self.verify_hostname && !has_common_name(leaf, name) {
-            verify_server_name(&parsed, name)?;
+            verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -142,15 +114,9 @@ impl ClientCertVerifier for Verifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // A client whose name cannot be read must not become the anonymous principal.
-        Certificate::parse(leaf).ok_or(CertificateError::BadEncoding)?;
-        if self.is_pinned(leaf, now) {
-            return Ok(ClientCertVerified::assertion());
-        }
-        self.clients
-            .as_ref()
-            .ok_or(CertificateError::UnknownIssuer)?
-            .verify_client_cert(leaf, issuers, now)
+        self.trust
+            .verify(Side::Client, leaf, issuers, now)
+            .map(|()| ClientCertVerified::assertion())
     }
 
     verify_signatures!();

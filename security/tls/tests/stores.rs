@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use tempfile::TempDir;
-use tls::{Acceptor, Connector, Handshakes, Properties};
+use tls::{Acceptor, Connector, Handshakes, Properties, Trial};
 use tokio::net::{TcpListener, TcpStream};
 
 struct Files(TempDir);
@@ -98,6 +98,8 @@ async fn every_format_opens_and_yields_the_name_that_java_prints() {
         files.properties("pkcs1.pem", "trust.jks", &[("truststore.password", "")]),
         files.properties("encrypted.pem", "trust.p12", &[("enabled.protocols", "TLSv1.1,TLSv1.2")]),
         files.properties("openssl.p12", "trust-pkcs12.jks", &[]),
+        files.properties("3des.pem", "unencrypted.p12", &[("truststore.password", "")]),
+        files.properties("plain.pem", "trust.jceks", &[]),
         files.properties("legacy.p12", "ca.crt", &[]),
         files.properties("keytool.jks", "trust.jks", &[]),
         files.properties("", "", &inline),
@@ -118,6 +120,7 @@ fn errors_name_the_key(files: &Files) {
         ("keytool.jks", "key.password"),
         ("openssl.p12", "keystore.password"),
         ("encrypted.pem", "key.password"),
+        ("3des.pem", "key.password"),
         ("plain.pem", "truststore.password"),
         ("plain.pem", "cipher.suites"),
         ("plain.pem", "enabled.protocols"),
@@ -204,6 +207,59 @@ fn the_certificate_of_another_host_is_not_reloaded() {
         match acceptor.stores().reload() {
             Ok(_) => assert!(is_allowed),
             Err(error) => assert!(!is_allowed && error.reason.ends_with("127.0.0.2"), "{error}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn key_usages_are_checked_and_a_rejection_names_the_subject() {
+    let files = Files::new("usages");
+    for (store, trusted, reason) in [
+        ("anyExtendedKeyUsage.pem", "ca.crt", None),
+        ("by-keyCertSign.pem", "ca.crt", None),
+        ("by-serverAuth.pem", "ca.crt", None),
+        ("by-cRLSign.pem", "ca.crt", Some("keyCertSign")),
+        ("by-cRLSign.pem", "cRLSign.crt", Some("keyCertSign")),
+        ("keyAgreement.pem", "ca.crt", Some("digitalSignature")),
+        ("serverAuth.pem", "ca.crt", Some("clientAuth")),
+        ("CA:TRUE.pem", "ca.crt", Some("CA:FALSE")),
+    ] {
+        let server = files.properties("plain.pem", trusted, &[]);
+        let result = handshake(&server, &files.properties(store, "ca.crt", &[]), "localhost").await;
+        match (result.map_err(|error| error.to_string()), reason) {
+            (Ok(_), None) => {}
+            (Err(error), Some(reason))
+                if error.contains(reason) && error.contains("CN=localhost") => {}
+            other => panic!("{store}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_renewal_that_other_servers_would_reject_is_not_loaded() {
+    let files = Files::new("usages");
+    let install = |store| fs::copy(files.path(store), files.path("current")).unwrap();
+    for (store, client_auth, trial, is_loaded) in [
+        ("anyExtendedKeyUsage.pem", "required", Trial::ClientAndServer, true),
+        ("serverAuth.pem", "none", Trial::ClientAndServer, true),
+        ("serverAuth.pem", "required", Trial::ClientAndServer, false),
+        ("serverAuth.pem", "required", Trial::Client, false),
+        ("clientAuth.pem", "required", Trial::Client, true),
+        ("clientAuth.pem", "required", Trial::ClientAndServer, false),
+        ("by-cRLSign.pem", "none", Trial::ClientAndServer, false),
+    ] {
+        for version in ["TLSv1.2", "TLSv1.3"] {
+            install("by-keyCertSign.pem");
+            let changes = [("client.auth", client_auth), ("enabled.protocols", version)];
+            let connector =
+                Connector::new(&files.properties("current", "ca.crt", &changes)).unwrap();
+            install(store);
+            assert_eq!(
+                connector.stores().reload_after(trial).is_ok(),
+                is_loaded,
+                "{store} {trial:?}"
+            );
+            assert_eq!(connector.stores().check(trial), Ok(()));
         }
     }
 }

@@ -14,6 +14,9 @@ case $1 in
 formats)
     openssl rsa -in key.pem -traditional | cat leaf.crt - >pkcs1.pem
     openssl pkcs8 -topk8 -in key.pem -passout pass:key-secret | cat - leaf.crt >encrypted.pem
+    openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES -in key.pem -passout pass:key-secret | cat - leaf.crt >3des.pem
+    openssl pkcs12 -export -nokeys -certpbe NONE -in ca.crt -passout pass:store-secret -out unencrypted.p12
+    keytool -importcert -file ca.crt -keystore trust.jceks -storetype JCEKS -storepass store-secret
     openssl pkcs12 -export -in plain.pem -certfile ca.crt -name key -passout pass:store-secret -out openssl.p12
     openssl pkcs12 -export -in plain.pem -legacy -passout pass:store-secret -out legacy.p12
     openssl pkcs12 -export -nokeys -in ca.crt -passout pass:store-secret -out trust.p12
@@ -38,5 +41,18 @@ peers)
     request /CN=x -addext subjectAltName=DNS:localhost | sign -days -1 | cat key.pem - >expired.pem
     request /CN=x -addext subjectAltName=DNS:localhost | sign -CA leaf.crt -CAkey key.pem | cat key.pem - >by-leaf.pem
     request /CN=localhost -x509 | cat key.pem - >self-signed.pem
+    ;;
+usages)
+    leaf() { request /CN=localhost -addext "$1"; }
+    for extension in keyUsage=keyAgreement extendedKeyUsage=anyExtendedKeyUsage extendedKeyUsage=serverAuth \
+        extendedKeyUsage=clientAuth basicConstraints=CA:TRUE; do
+        leaf $extension | sign | cat key.pem - >"${extension#*=}.pem"
+    done
+    openssl genpkey -algorithm ed25519 -out issuer.key
+    for extension in keyUsage=keyCertSign keyUsage=cRLSign extendedKeyUsage=serverAuth; do
+        name=${extension#*=}
+        request /CN=issuer -key issuer.key -addext basicConstraints=CA:TRUE -addext $extension | sign >"$name.crt"
+        leaf keyUsage=digitalSignature | sign -CA "$name.crt" -CAkey issuer.key | cat key.pem - "$name.crt" >"by-$name.pem"
+    done
     ;;
 esac

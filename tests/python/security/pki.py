@@ -70,14 +70,15 @@ class Provider:
         self.url = f"https://127.0.0.1:{server.server_port}/"
         threading.Thread(target=server.serve_forever, daemon=True).start()
 
-    def rotate(self, key: str) -> None:
+    def rotate(self, key: str, leading_zeros: int = 0) -> None:
         run(f"openssl genrsa -out {key}.key 2048")
         modulus = bytes.fromhex(run(f"openssl rsa -in {key}.key -noout -modulus").decode().split("=")[1])
         self.key = key
-        self.jwks = {"keys": [{"kty": "RSA", "kid": key, "n": encode(modulus), "e": "AQAB"}]}
+        self.jwks = {"keys": [{"kty": "RSA", "kid": key, "n": encode(bytes(leading_zeros) + modulus), "e": "AQAB"}]}
 
     def token(self, alg: str = "RS256", **changes: object) -> str:
-        claims = {"sub": "alice", "iss": "provider", "aud": "janus", "exp": int(time.time()) + 3600, **changes}
+        now = int(time.time())
+        claims = {"sub": "alice", "iss": "provider", "aud": "janus", "iat": now, "exp": now + 3600, **changes}
         body = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": alg, "kid": self.key}, claims))
         signature = b"" if alg == "none" else run(f"openssl dgst -sha256 -sign {self.key}.key", stdin=body.encode())
         return f"{body}.{encode(signature)}"

@@ -8,7 +8,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 import secured
-from pki import PASSWORD, issue, replace
+from pki import PASSWORD, authority, issue, replace
 from servers import Cluster, Server, eventually
 from wire import API_VERSIONS, Connection, plain, request, sized
 
@@ -88,6 +88,11 @@ def certificates(broker: Server, configs: Configs) -> None:
     replace("keystore", "renewed.key", "server.crt")
     eventually("the failed reload", lambda: broker.metrics("reload_failed", '"SASL_SSL"') == [1])
     assert serves("server")
+    authority("other")
+    issue("foreign", "/CN=server", "other")
+    replace("keystore", "foreign.pem")
+    eventually("the trial of all three stores between servers", lambda: broker.log().count("rejects this one") >= 3)
+    assert serves("server")
     replace("keystore", "renewed.pem")
     eventually("the renewed certificate", lambda: serves("renewed"))
     [expiry] = broker.metrics("certificate_expiry", '"SASL_SSL"', "keystore")
@@ -95,6 +100,7 @@ def certificates(broker: Server, configs: Configs) -> None:
 
     location = "listener.name.sasl_ssl.ssl.keystore.location"
     assert "cannot read" in configs.alter(location, "missing") and "expired" in configs.alter(location, "expired.pem")
+    assert "not in the trust store" in configs.alter(location, "foreign.pem")
     assert not configs.alter(location, "server.p12")
     eventually("the dynamic key store", lambda: serves("server"))
     for key in ("ssl.keystore.password", "listener.name.sasl_ssl.plain.sasl.jaas.config"):

@@ -1,10 +1,12 @@
 """Wrong, expired and replayed credentials, and handshakes that never finish."""
 
+import contextlib
 import resource
 import select
 import socket
 import time
 from pathlib import Path
+from urllib.error import HTTPError
 
 import secured
 import wire
@@ -21,6 +23,22 @@ def credentials(cluster: Cluster) -> None:
     tokens(broker, provider)
     certificates(broker)
     reauthentication(broker)
+    missing_keys(broker, provider)
+
+
+def missing_keys(broker: Server, provider: Provider) -> None:
+    keys, provider.jwks = provider.jwks, {}
+    broker.restart({})
+    with contextlib.suppress(ConnectionError):
+        Connection(broker, "SASL_SSL").handshake("OAUTHBEARER")
+        raise AssertionError("clients retry only if the connection closes")
+    with contextlib.suppress(HTTPError):
+        assert not broker.get("in-sync")
+    assert broker.metrics("oauth_keys_missing", "SASL_SSL") == [1]
+    provider.jwks = keys
+    eventually("the keys", lambda: broker.get("in-sync"))
+    connection = Connection(broker, "SASL_SSL")
+    assert connection.login("OAUTHBEARER", bearer(provider.token())) == 0 and connection.is_served()
 
 
 def sequence(broker: Server) -> None:
@@ -75,14 +93,14 @@ def tokens(broker: Server, provider: Provider) -> None:
     valid, now = provider.token(), int(time.time())
     assert accepts(valid)
     changes: list[tuple[str, object]] = [("exp", now - 600), ("exp", None), ("nbf", now + 600), ("sub", "")]
-    for claim, value in [*changes, ("aud", "other"), ("aud", None), ("iss", "other")]:
+    for claim, value in [*changes, ("aud", "other"), ("aud", None), ("iss", "other"), ("iat", None)]:
         assert not accepts(provider.token("RS256", **{claim: value})), (claim, value)
     assert not accepts(provider.token("none")) and not accepts(provider.token("HS256"))
     assert not accepts(provider.token(sub="bob").rpartition(".")[0] + "." + valid.rpartition(".")[2])
     short = Connection(broker, "SASL_SSL")
     assert short.login("OAUTHBEARER", bearer(provider.token(exp=int(time.time()) + 1))) == 0 and not short.challenge
     eventually("the session to end with its token", lambda: not short.is_served())
-    provider.rotate("second")
+    provider.rotate("second", leading_zeros=1)
     eventually("the new signing key", lambda: accepts(provider.token()))
     assert not accepts(valid)
 

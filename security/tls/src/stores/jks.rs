@@ -9,6 +9,8 @@ use rustls::pki_types::PrivateKeyDer;
 use super::{Certificates, Identity, Problem};
 
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+/// JCEKS has the same layout, but encrypts keys with a proprietary scheme.
+pub(super) const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
 const KEY_ENTRY: usize = 1;
 const CERTIFICATE_ENTRY: usize = 2;
 
@@ -22,6 +24,9 @@ pub(super) fn identity(
     password: Option<&str>,
     key_password: &str,
 ) -> Result<Identity, Problem> {
+    if bytes.starts_with(&JCEKS_MAGIC) {
+        return Err(Problem::Jceks);
+    }
     // As in Kafka, a key store is never used without its integrity check.
     let mut entries = open(bytes, Some(password.unwrap_or_default()))?.into_iter();
     let (key, chain) = entries

@@ -30,6 +30,7 @@ enum Problem {
     StorePassword,
     KeyPassword,
     LegacyEncryption,
+    Jceks,
     NoKey,
     NoCertificate,
 }
@@ -107,7 +108,7 @@ impl Source {
         let password = property(properties, password_key);
         let certificates = match self.format() {
             Some(Format::Jks) => jks::certificates(&self.bytes, password),
-            Some(Format::Pkcs12) => pkcs12::certificates(&self.bytes, password.unwrap_or_default()),
+            Some(Format::Pkcs12) => pkcs12::certificates(&self.bytes, password),
             Some(Format::Pem) => pem::certificates(&self.bytes),
             None => Err(Problem::Corrupt),
         };
@@ -119,7 +120,7 @@ impl Source {
     }
 
     fn format(&self) -> Option<Format> {
-        if self.bytes.starts_with(&jks::MAGIC) {
+        if self.bytes.starts_with(&jks::MAGIC) || self.bytes.starts_with(&jks::JCEKS_MAGIC) {
             Some(Format::Jks)
         } else if String::from_utf8_lossy(&self.bytes).contains(pem::BEGIN) {
             Some(Format::Pem)
@@ -147,6 +148,11 @@ impl Source {
                 self.key,
                 "uses an unsupported key encryption",
                 "convert the key with openssl pkcs8 -topk8 -v2 aes256",
+            ),
+            Problem::Jceks => (
+                self.key,
+                "is a JCEKS key store, which is not supported",
+                "convert it with keytool -importkeystore -deststoretype PKCS12",
             ),
             Problem::NoKey => (
                 self.key,

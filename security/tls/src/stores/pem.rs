@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::{Certificates, Identity, Problem};
+use super::{Certificates, Identity, Problem, pkcs12};
 
 pub(super) const BEGIN: &str = "-----BEGIN ";
 
@@ -15,12 +15,13 @@ pub(super) fn identity(bytes: &[u8], password: &str) -> Result<Identity, Problem
     let key = match label.as_str() {
         "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(der.into()),
         "EC PRIVATE KEY" => PrivateKeyDer::Sec1(der.into()),
-        "ENCRYPTED PRIVATE KEY" => {
-            let key = EncryptedPrivateKeyInfoRef::try_from(&der[..])
-                .map_err(|_| Problem::LegacyEncryption)?;
-            let key = key.decrypt(password).map_err(|_| Problem::KeyPassword)?;
-            PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())
-        }
+        "ENCRYPTED PRIVATE KEY" => match EncryptedPrivateKeyInfoRef::try_from(&der[..]) {
+            Ok(key) => {
+                let key = key.decrypt(password).map_err(|_| Problem::KeyPassword)?;
+                PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())
+            }
+            Err(_) => pkcs12::decrypt_key(&der, password)?,
+        },
         _ => PrivateKeyDer::Pkcs8(der.into()),
     };
     Ok(Identity { key, chain: certificates(bytes)? })

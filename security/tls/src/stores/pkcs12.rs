@@ -1,9 +1,18 @@
 //! The PKCS#12 format.
 
+use p12_keystore::error::Error;
 use p12_keystore::{KeyStore, Pkcs12Archive, Pkcs12ImportPolicy};
+use pkcs8::ObjectIdentifier;
+use pkcs8::der::asn1::AnyRef;
+use pkcs8::der::{self, Decode, Encode, Tag, TagNumber};
 use rustls::pki_types::PrivateKeyDer;
 
 use super::{Certificates, Identity, Problem};
+
+const VERSION: u8 = 3;
+const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
+const SHROUDED_KEY_BAG: ObjectIdentifier =
+    ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
 
 pub(super) fn identity(bytes: &[u8], password: &str) -> Result<Identity, Problem> {
     let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Relaxed)
@@ -21,11 +30,47 @@ pub(super) fn identity(bytes: &[u8], password: &str) -> Result<Identity, Problem
 
 /// As in Java, the issuers in a key's chain are not trusted. OpenSSL marks no certificate as trusted,
 /// so all of them are in a store without keys.
-pub(super) fn certificates(bytes: &[u8], password: &str) -> Result<Certificates, Problem> {
-    let store = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|_| Problem::StorePassword)?;
+pub(super) fn certificates(bytes: &[u8], password: Option<&str>) -> Result<Certificates, Problem> {
+    let store = match password {
+        Some(password) => Pkcs12Archive::from_pkcs12(bytes, password),
+        // Java skips the integrity check too.
+        None => Pkcs12Archive::from_pkcs12(&without_mac(bytes).map_err(|_| Problem::Corrupt)?, ""),
+    };
+    let store = store.map_err(|_| Problem::StorePassword)?;
     let trusted = store
         .certs
         .iter()
         .filter(|bag| bag.trusted || bag.local_key_id.is_some() || store.keys.is_empty());
     Ok(trusted.map(|bag| bag.cert.as_der().to_vec().into()).collect())
+}
+
+/// Decrypts a PKCS#8 key that uses a scheme of PKCS#12, such as PBE-SHA1-3DES. The library offers
+/// these only for keys in a store.
+pub(super) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, Problem> {
+    let store = store_with(key).map_err(|_| Problem::Corrupt)?;
+    let store = Pkcs12Archive::from_pkcs12(&store, password).map_err(|error| match error {
+        Error::UnsupportedEncryptionScheme => Problem::LegacyEncryption,
+        _ => Problem::KeyPassword,
+    })?;
+    let bag = store.keys.first().ok_or(Problem::KeyPassword)?;
+    Ok(PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()))
+}
+
+/// A store with one encrypted key and no MAC (RFC 7292, section 4).
+fn store_with(key: &[u8]) -> der::Result<Vec<u8>> {
+    let wrap = |tag, content: &[u8]| AnyRef::new(tag, content)?.to_der();
+    let typed = |oid: ObjectIdentifier, content: &[u8]| {
+        let explicit = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
+        wrap(Tag::Sequence, &[oid.to_der()?, wrap(explicit, content)?].concat())
+    };
+    let data =
+        |element: &[u8]| typed(DATA, &wrap(Tag::OctetString, &wrap(Tag::Sequence, element)?)?);
+    let safe = data(&typed(SHROUDED_KEY_BAG, key)?)?;
+    wrap(Tag::Sequence, &[VERSION.to_der()?, data(&safe)?].concat())
+}
+
+fn without_mac(store: &[u8]) -> der::Result<Vec<u8>> {
+    let mut fields = Vec::<AnyRef<'_>>::from_der(store)?;
+    fields.truncate(2);
+    fields.to_der()
 }

@@ -1,0 +1,84 @@
+//! Tries credentials in a handshake with themselves, in memory. Servers connect to each other, so
+//! their peers would reject what fails here, although only on the next connection.
+
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, Connection, ServerConnection};
+
+use crate::Error;
+use crate::chain::explain;
+use crate::context::{Config, Context, Inputs, Side};
+
+/// TLS 1.2 needs two round trips, and TLS 1.3 fewer.
+const ROUND_TRIPS: usize = 3;
+
+/// The roles in which other servers of the cluster see a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trial {
+    Client,
+    ClientAndServer,
+}
+
+impl Trial {
+    pub(crate) fn run(self, context: &Context) -> Result<(), Error> {
+        let Some((chain, key)) = context.pem.identity.clone() else { return Ok(()) };
+        let trusted = context.pem.trusted.clone().unwrap_or_default();
+        let config = |side, trusted: &str| {
+            let mut properties = context.inputs.properties.clone();
+            let loaded = [
+                ("ssl.keystore.location", ""),
+                ("ssl.keystore.key", &key),
+                ("ssl.keystore.certificate.chain", &chain),
+                ("ssl.truststore.location", ""),
+                ("ssl.truststore.certificates", trusted),
+                // `Context::check_hosts` compares the names.
+                ("ssl.endpoint.identification.algorithm", ""),
+            ];
+            properties.extend(loaded.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            Context::new(side, Inputs::read(&properties)?).map(|it| it.config)
+        };
+        let client = config(Side::Client, if self == Self::Client { &chain } else { &trusted })?;
+        handshake(client, config(Side::Server, &trusted)?).map_err(|error| {
+            Error::new(
+                "ssl.keystore.location",
+                format!("a server with the same stores rejects this one: {}", explain(&error)),
+                "use a certificate for serverAuth and clientAuth whose issuer is in the trust store",
+            )
+        })
+    }
+
+    /// Fails if `previous` passes and `next` does not. Stores that have never passed may belong to
+    /// a cluster whose servers trust each other, but not themselves.
+    pub(crate) fn compare(self, previous: &Context, next: &Context) -> Result<(), Error> {
+        match self.run(next) {
+            Err(error) if self.run(previous).is_ok() => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn handshake(client: Config, server: Config) -> Result<(), rustls::Error> {
+    let (Config::Client(client), Config::Server(server)) = (client, server) else {
+        unreachable!("built for these sides")
+    };
+    let name = ServerName::try_from("localhost").expect("a valid name");
+    let mut client = Connection::from(ClientConnection::new(client, name)?);
+    let mut server = Connection::from(ServerConnection::new(server)?);
+    for _ in 0..ROUND_TRIPS {
+        transfer(&mut client, &mut server)?;
+        transfer(&mut server, &mut client)?;
+    }
+    if client.is_handshaking() || server.is_handshaking() {
+        return Err(rustls::Error::HandshakeNotComplete);
+    }
+    Ok(())
+}
+
+fn transfer(source: &mut Connection, target: &mut Connection) -> Result<(), rustls::Error> {
+    let mut bytes = Vec::new();
+    while source.write_tls(&mut bytes).is_ok_and(|written| written > 0) {}
+    let mut unread = &bytes[..];
+    while !unread.is_empty() && target.read_tls(&mut unread).is_ok_and(|read| read > 0) {
+        target.process_new_packets()?;
+    }
+    Ok(())
+}
