@@ -72,6 +72,12 @@ impl Context {
         }
     }
 
+    /// Writes a destructive action that no controller sees to the audit log.
+    pub(super) fn audit(&self, action: std::fmt::Arguments<'_>) {
+        let Requester { principal, client, .. } = self.requester();
+        tracing::info!(target: security::AUDIT_TARGET, "{principal} ({client}) {action}");
+    }
+
     pub(super) fn client(&self) -> Client<'_> {
         Client {
             principal: self.caller.principal(),

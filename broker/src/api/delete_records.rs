@@ -104,7 +104,12 @@ fn delete(
             ),
         ));
     }
+    let previous = partition.offsets()?.log_start_offset;
     let log_start_offset = partition.delete_records(wanted.offset)?;
+    if log_start_offset > previous {
+        let id = &partition.id;
+        context.audit(format_args!("deleted the records of {id} below offset {log_start_offset}"));
+    }
     let required = if wanted.offset == HIGH_WATERMARK { log_start_offset } else { wanted.offset };
     Ok((partition, required))
 }

@@ -103,7 +103,18 @@ pub(super) async fn offset_delete(
         wire::delete_offsets(&request, |name| resolve(&image, name, Uuid::nil()));
     let delete = Request::DeleteOffsets(delete);
     let reply = context.broker.groups.call(&request.group_id, delete).await;
-    wire::delete_offsets_response(&expect_reply!(reply, Reply::DeleteOffsets), rejected)
+    let response =
+        wire::delete_offsets_response(&expect_reply!(reply, Reply::DeleteOffsets), rejected);
+    for topic in &response.topics {
+        let deleted = topic.partitions.iter().filter(|it| it.error_code == 0);
+        let partitions = Vec::from_iter(deleted.map(|it| it.partition_index));
+        if !partitions.is_empty() {
+            let (group, topic) =
+                (&request.group_id[..request.group_id.floor_char_boundary(512)], &topic.name);
+            context.audit(format_args!("deleted the offsets of group {group:?} for topic {topic}, partitions {partitions:?}"));
+        }
+    }
+    response
 }
 
 pub(super) async fn delete_groups(
@@ -116,6 +127,9 @@ pub(super) async fn delete_groups(
         let Some(first) = ids.first().cloned() else { continue };
         let reply = context.broker.groups.call(&first, Request::DeleteGroups(ids)).await;
         for (id, result) in expect_reply!(reply, Reply::DeleteGroups) {
+            if result.is_ok() {
+                context.audit(format_args!("deleted group {id:?}"));
+            }
             results.push(wire::deleted_group(&id, result));
         }
     }

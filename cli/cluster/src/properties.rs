@@ -32,6 +32,9 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
         ),
         Role::Controller => {
             let (key, value) = mode_of_controller(cluster);
+            if cluster.security.is_some() && cluster.of_role(Role::ZooKeeper).next().is_some() {
+                set(crate::secure::DEDICATED_ENSEMBLE, cluster.own_zookeeper_connect());
+            }
             set(key, value);
         }
         Role::ZooKeeper => {}

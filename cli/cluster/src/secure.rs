@@ -21,10 +21,21 @@ pub(crate) const DIRECTORY: &str = "security";
 pub(crate) const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 pub(crate) const ZOOKEEPER_JAAS: &str = "zookeeper-jaas.conf";
 
+pub(crate) const DEDICATED_ENSEMBLE: &str = "janus.zookeeper.dedicated.connect";
+
 const LOCALHOST: &str = "localhost";
 const LOCAL_DAYS: u32 = 3650;
 const SCRAM_ITERATIONS: u32 = 4096;
 const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
+const ZOOKEEPER_CLIENT_AUTH: &str =
+    "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n";
+const ZOOKEEPER_QUORUM_AUTH: &str = "\
+quorum.auth.enableSasl=true
+quorum.auth.learnerRequireSasl=true
+quorum.auth.serverRequireSasl=true
+# FIPS mode excludes DIGEST-MD5.
+fips-mode=false
+";
 
 /// What [`SecurityFiles::create`] issues certificates for.
 #[derive(Debug)]
@@ -64,14 +75,17 @@ impl SecurityFiles {
         let jaas = |section: &str, user: &str| {
             format!("{section} {{\n  {DIGEST_MODULE} required {user}=\"{password}\";\n}};\n")
         };
-        keep(&files.path(ZOOKEEPER_JAAS), &jaas("Server", "user_janus"))?;
+        let (account, login) = ("user_janus", "username=\"janus\" password");
+        let sections =
+            [jaas("Server", account), jaas("QuorumServer", account), jaas("QuorumLearner", login)];
+        keep(&files.path(ZOOKEEPER_JAAS), &sections.concat())?;
         for host in wanted.hosts {
             let own = files.host_directory(host);
             let loopback: &[&str] = if host == LOCALHOST { &["127.0.0.1", "::1"] } else { &[] };
             issue(own.join("server.pem"), host, &[&[host.as_str()], loopback].concat())?;
             keep(&own.join("ca.pem"), &authority.certificate)?;
             keep(&own.join("secret"), &secret)?;
-            keep(&own.join("jaas.conf"), &jaas("Client", "username=\"janus\" password"))?;
+            keep(&own.join("jaas.conf"), &jaas("Client", login))?;
             let installed = wanted.install_directory.unwrap_or(&own);
             let mut settings = server_settings(installed);
             settings.push(("janus.cluster.secret.file", escape(&installed.join("secret"))));
@@ -118,6 +132,13 @@ impl SecurityFiles {
     /// The settings of a server on this machine.
     pub(crate) fn local_settings(&self) -> Vec<(&'static str, String)> {
         server_settings(&self.host_directory(LOCALHOST))
+    }
+
+    /// The lines of `zoo.cfg` for the logins of clients and peers. A JAAS file from Janus 0.2.0 has
+    /// no login for the quorum ports.
+    pub(crate) fn zookeeper_settings(&self) -> Result<String> {
+        let has_login = read(&self.path(ZOOKEEPER_JAAS))?.contains("QuorumLearner");
+        Ok([ZOOKEEPER_CLIENT_AUTH, if has_login { ZOOKEEPER_QUORUM_AUTH } else { "" }].concat())
     }
 
     pub(crate) fn copy(&self, name: &str, directory: &Path) -> Result<()> {

@@ -167,6 +167,10 @@ impl LocalCluster {
         state.set_keys.extend(options.set.iter().map(|(key, _)| key.clone()));
         let connect = options.zookeeper.as_deref().and_then(|it| ConnectString::parse(it).ok());
         notes.extend(connect.and_then(|it| it.warning()).map(|it| format!("--zookeeper: {it}")));
+        if state.security.is_some() {
+            // Znode ACLs cannot protect the children of ZooKeeper's root.
+            state.chroot = "/janus".into();
+        }
         self.write_files(&state, options)?;
         Ok((state, Started { servers: Vec::new(), made: true, notes, claims }))
     }

@@ -94,6 +94,9 @@ pub struct ClusterState {
     /// The connect string of an external ensemble, if the cluster uses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_zookeeper: Option<String>,
+    /// The chroot in the cluster's own ensemble. Empty for none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) chroot: String,
     /// The certificates and passwords of a secured cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityFiles>,
@@ -121,6 +124,7 @@ impl ClusterState {
             security: None,
             set_keys: BTreeSet::new(),
             prepares_ensemble: false,
+            chroot: String::new(),
         }
     }
 
@@ -184,8 +188,12 @@ impl ClusterState {
         match (self.mode, &self.foreign_zookeeper) {
             (Mode::Raft, _) => None,
             (Mode::ZooKeeper, Some(connect)) => Some(connect.clone()),
-            (Mode::ZooKeeper, None) => Some(endpoints(self.of_role(Role::ZooKeeper))),
+            (Mode::ZooKeeper, None) => Some(self.own_zookeeper_connect()),
         }
+    }
+
+    pub(super) fn own_zookeeper_connect(&self) -> String {
+        endpoints(self.of_role(Role::ZooKeeper)) + &self.chroot
     }
 
     fn unknown(&self, id: ServerId) -> String {

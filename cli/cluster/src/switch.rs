@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::state::{ClusterState, Mode, Role, Server, ServerId, endpoints, lock};
+use super::state::{ClusterState, Mode, Role, Server, ServerId, lock};
 use super::{LocalCluster, find_binaries, ports, properties, zookeeper};
 
 /// As in a new cluster in ZooKeeper mode.
@@ -40,7 +40,7 @@ impl LocalCluster {
         let ids: Vec<ServerId> = state.of_role(Role::ZooKeeper).map(|server| server.id).collect();
         self.spawn_missing(&mut state, &ids)?;
         self.wait_until_serving(&ids).await?;
-        Ok(endpoints(state.of_role(Role::ZooKeeper)))
+        Ok(state.own_zookeeper_connect())
     }
 
     /// Runs `janus mode switch` as a separate process, so that it can be killed like a server. `limit` is its timeout.
@@ -134,7 +134,7 @@ impl ClusterState {
             Store::Raft { .. } => self.mode = Mode::Raft,
             Store::ZooKeeper { connect } => {
                 self.mode = Mode::ZooKeeper;
-                let own = endpoints(self.of_role(Role::ZooKeeper));
+                let own = self.own_zookeeper_connect();
                 self.foreign_zookeeper = Some(connect).filter(|connect| *connect != own);
             }
         }

@@ -89,7 +89,9 @@ pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) 
     let directory = server.id.folder(data).join("data");
     fs::create_dir_all(&directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
+    let mut text = configuration(server, cluster, &directory);
     if let Some(files) = &cluster.security {
+        text += &files.zookeeper_settings()?;
         // ZooKeeper's logs and snapshots contain the SCRAM credentials.
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))
             .with_context(|| format!("cannot restrict access to {}", directory.display()))?;
@@ -99,8 +101,7 @@ pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) 
     fs::write(&myid, server.id.id.to_string())
         .with_context(|| format!("cannot write {}", myid.display()))?;
     let path = server.id.properties(data);
-    fs::write(&path, configuration(server, cluster, &directory))
-        .with_context(|| format!("cannot write {}", path.display()))
+    fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn configuration(server: &Server, cluster: &ClusterState, directory: &Path) -> String {
@@ -121,9 +122,6 @@ fn configuration(server: &Server, cluster: &ClusterState, directory: &Path) -> S
     set("admin.enableServer", &false);
     set("4lw.commands.whitelist", &"srvr,ruok,mntr,stat");
     set("autopurge.purgeInterval", &1);
-    if cluster.security.is_some() {
-        set("authProvider.1", &"org.apache.zookeeper.server.auth.SASLAuthenticationProvider");
-    }
     for other in cluster.of_role(Role::ZooKeeper) {
         let [_, peers, election] = zookeeper_ports(other.port);
         let addresses = format!("127.0.0.1:{peers}:{election}");

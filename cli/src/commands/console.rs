@@ -1,6 +1,6 @@
 //! `janus console` and `janus top`: live views of a cluster, in the browser and in the terminal.
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -10,12 +10,14 @@ use clap::Args;
 use cluster::LocalCluster;
 use console::{Address, Observer, Screen, View};
 use serde_json::json;
+use tempfile::NamedTempFile;
 
 use crate::arguments::Common;
 use crate::commands::up::Interrupts;
 use crate::output::{Format, Output, print, print_exact};
 
 const PORT_DEFAULT: u16 = 8080;
+const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// The rate samples that a snapshot waits for. The first may cover a time before monitoring began.
 const RATES_MIN: usize = 2;
@@ -52,8 +54,11 @@ impl Console {
         let observer = observe(common).await?;
         let address = Address::bind(self.listen, self.port).await?;
         announce(&address, &common.output())?;
-        if self.open {
-            open(&address.url, &common.output());
+        let opened = self.open.then(|| open(&address.url));
+        if let Some(Err(error)) = &opened {
+            common
+                .output()
+                .note(format!("cannot run {OPENER}: {error}; open the URL in a browser"));
         }
         common.output().note("Press Ctrl-C to stop");
         tokio::select! {
@@ -105,13 +110,21 @@ fn announce(address: &Address, output: &Output) -> Result<()> {
     Ok(output.say(&json!({ "url": address.url }), || address.url.clone())?)
 }
 
-fn open(url: &str, output: &Output) {
-    let program = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
-    let started =
-        Command::new(program).arg(url).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    if started.is_err() {
-        output.note(format!("cannot run {program}; open the URL in a browser"));
-    }
+/// Starts the browser. Every local user can read its command line, so a URL with a token goes into
+/// a private page that redirects to it. The page exists until the result is dropped.
+fn open(url: &str) -> io::Result<Option<NamedTempFile>> {
+    let mut command = Command::new(OPENER);
+    let page = if url.contains("?token=") {
+        let mut page = NamedTempFile::with_suffix("-janus-console.html")?;
+        writeln!(page, r#"<!doctype html><meta http-equiv="refresh" content="0;url={url}">"#)?;
+        command.arg(page.path());
+        Some(page)
+    } else {
+        command.arg(url);
+        None
+    };
+    command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    Ok(page)
 }
 
 impl Top {

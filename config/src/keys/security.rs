@@ -23,6 +23,8 @@ table! {
     "janus.security.reload.interval.ms": long = "5000", at_least(0), both;
     /// JAAS login configuration for ZooKeeper. Takes precedence over the JAAS file.
     "janus.zookeeper.sasl.jaas.config": password, both;
+    /// Connect string of an ensemble that only this cluster uses. There, zookeeper.set.acl also protects the root znode.
+    "janus.zookeeper.dedicated.connect": string, controller;
     /// Section of the JAAS file that has the ZooKeeper login. If empty, none is used.
     "janus.zookeeper.sasl.jaas.section": string = "Client", both;
     /// Class that builds the principal for a connection. Only Kafka's built-in classes are accepted.

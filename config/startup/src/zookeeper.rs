@@ -31,7 +31,8 @@ pub(crate) fn load(
             &suggestion,
         ));
     }
-    Ok(ZooKeeperSecurity { tls, login, set_acl })
+    let dedicated_connect = settings.string("janus.zookeeper.dedicated.connect").map(String::from);
+    Ok(ZooKeeperSecurity { tls, login, set_acl, dedicated_connect })
 }
 
 fn login(settings: &Settings, file: &jaas::File) -> Result<Option<(String, String)>, ConfigError> {

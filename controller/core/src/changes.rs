@@ -1,5 +1,5 @@
-//! Audit log lines for requested changes: one line per change, or a summary if a request makes
-//! many.
+//! Audit log lines for requested changes: one line per change. Many changes of one request share a
+//! line only if they cannot destroy data.
 
 use std::fmt::Write;
 
@@ -7,12 +7,12 @@ use metadata::control::{AlterConfigs, ConfigOperation, Election};
 use metadata::recovery::Step;
 use metadata::{Command, Outcome, Record};
 
-/// A request with more changes of one kind than this gets a single summary line for them.
+/// A request with more harmless changes of one kind than this gets a single summary line for them.
 const LINES_MAX: usize = 10;
 /// How many changes a summary line names.
 const NAMED: usize = 3;
-/// The maximum number of configuration keys in one line.
-const KEYS_MAX: usize = 20;
+/// The maximum number of configuration keys in one line. No topic or broker has as many.
+const KEYS_MAX: usize = 1_000;
 /// Configuration values are truncated to this many characters.
 const VALUE_CHARS_MAX: usize = 100;
 
@@ -22,6 +22,7 @@ struct Change {
     action: &'static str,
     name: String,
     details: String,
+    is_harmless: bool,
 }
 
 /// Returns the audit lines for one request. Commands that servers issue on their own produce none.
@@ -39,8 +40,8 @@ pub(crate) fn lines(requester: &str, commands: &[Command], outcomes: &[Outcome])
         }
     }
     for changes in changes.chunk_by(|a, b| a.action == b.action) {
-        if changes.len() <= LINES_MAX {
-            lines.extend(changes.iter().map(|Change { action, name, details }| {
+        if changes.len() <= LINES_MAX || !changes.iter().all(|it| it.is_harmless) {
+            lines.extend(changes.iter().map(|Change { action, name, details, .. }| {
                 format!("{requester} {action} {name}{details}")
             }));
             continue;
@@ -73,8 +74,15 @@ fn access_changes(command: &Command) -> Vec<String> {
 }
 
 fn describe(command: &Command, records: &[Record]) -> Option<Change> {
+    let is_harmless = matches!(
+        command,
+        Command::CreateTopic(_)
+            | Command::CreatePartitions { .. }
+            | Command::ReassignPartition { .. }
+            | Command::ElectLeader { election: Election::Preferred, .. }
+    );
     let change = |action, name: &str, details| {
-        Some(Change { action, name: name.escape_debug().to_string(), details })
+        Some(Change { action, name: name.escape_debug().to_string(), details, is_harmless })
     };
     match command {
         Command::CreateTopic(topic) => {
@@ -125,7 +133,7 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
             change(
                 "accepted data loss for partition",
                 &first,
-                format!(" and {} more", partitions.count()),
+                partitions.flat_map(|it| [", ".to_owned(), it]).collect(),
             )
         }
         Command::UnregisterBroker { id } => {
@@ -250,6 +258,18 @@ mod tests {
                  default",
                 "started reassigning partition orders-1 to brokers [2, 3]",
             ]
+        );
+    }
+
+    #[test]
+    fn every_deleted_topic_is_named() {
+        let commands = vec![Command::DeleteTopic { topic: TopicSelector::Id(Uuid::nil()) }; 15];
+        let outcomes = Vec::from_iter(
+            (0..15).map(|it| Ok(vec![Record::TopicRemoved(format!("t{it}").into())])),
+        );
+        assert_eq!(
+            logged(&commands, &outcomes),
+            Vec::from_iter((0..15).map(|it| format!("deleted topic t{it}")))
         );
     }
 

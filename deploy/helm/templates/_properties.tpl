@@ -49,6 +49,9 @@
   {{- if eq $role "broker" -}}
     {{- $_ := set $defaults "sasl.enabled.mechanisms" "SCRAM-SHA-512,SCRAM-SHA-256" -}}
   {{- else -}}
+    {{- if include "janus.hasEnsemble" $ -}}
+      {{- $_ := set $defaults "janus.zookeeper.dedicated.connect" (include "janus.zookeeperConnect" $) -}}
+    {{- end -}}
     {{- $_ := set $defaults "ssl.client.auth" "required" -}}
   {{- end -}}
 {{- end -}}
@@ -92,5 +95,14 @@ server.{{ add1 $index }}={{ $endpoint }}:3888
 {{- end }}
 {{- if .Values.security.enabled }}
 authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
+{{- /* A rolling restart cannot add these: the first new server could not join the others. */}}
+{{- $installed := include "janus.installed" . | fromYaml }}
+{{- if or .Release.IsInstall (not (hasKey $installed "zookeeper.replicas")) (contains "quorum.auth" (get $installed "zoo.cfg")) }}
+quorum.auth.enableSasl=true
+quorum.auth.learnerRequireSasl=true
+quorum.auth.serverRequireSasl=true
+# FIPS mode excludes DIGEST-MD5.
+fips-mode=false
+{{- end }}
 {{- end }}
 {{ end -}}

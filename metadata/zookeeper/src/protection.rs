@@ -46,6 +46,16 @@ pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result
     Ok(())
 }
 
+/// Restricts the znodes with which a new ensemble starts, so that anonymous clients can write
+/// nowhere. ZooKeeper's `enforce.auth.enabled` is no alternative: on a reconnect, the client library
+/// restores its watches before it has logged in, and would lose its session.
+pub(crate) async fn protect_root(root: &Client) -> Result<(), Error> {
+    for path in ["/", "/zookeeper", "/zookeeper/quota"] {
+        protect(root.clone(), path.into()).await?;
+    }
+    Ok(())
+}
+
 /// Replaces only the `world` entries of a znode's ACL, and keeps those of other identities. Returns
 /// whether the ACL changed.
 async fn protect(client: Client, path: String) -> Result<bool, Error> {

@@ -10,7 +10,7 @@ use zookeeper_client::{Client, Error};
 use crate::access::Access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::inspection::{self, check_tree, check_usable, explain};
-use crate::protection::protect_tree;
+use crate::protection::{protect_root, protect_tree};
 use crate::session::{SessionError, children, chrooted, claim, connect, read, retried};
 use crate::znodes::{
     BASE, BROKER_IDS, CONTROLLER_EPOCH, CONTROLLERS, FEATURE, JANUS, OFFSET, Znode, candidate_path,
@@ -82,6 +82,9 @@ async fn register(
     retried(|| create_missing(&client, access, term)).await?;
     if access == Access::Protected && (known.is_none() || replaced) {
         protect_tree(&client, ensemble).await?;
+        if config.security.dedicated_connect.as_deref() == Some(&*config.connect) {
+            protect_root(&root).await?;
+        }
     }
     *known = tree_id(&client).await?;
     let path = candidate_path(config.controller_id);

@@ -12,6 +12,8 @@ pub struct ZooKeeperSecurity {
     pub login: Option<(String, String)>,
     /// `zookeeper.set.acl`
     pub set_acl: bool,
+    /// `janus.zookeeper.dedicated.connect`
+    pub dedicated_connect: Option<String>,
 }
 
 impl fmt::Debug for ZooKeeperSecurity {

@@ -64,6 +64,8 @@ def revocation(cluster: Cluster) -> None:
     removed_acls(broker, apis)
     ended_sessions(broker, apis)
     removed_quota(broker)
+    log_in(broker, "alice").exchange(Api(schemas()[21], 0).frame(Content(b"bell", values={"Offset": -1})))
+    eventually("the audit entry", lambda: "deleted the records of bell-0 below offset 1" in broker.log())
 
 
 def removed_acls(broker: Server, apis: list[Api]) -> None:

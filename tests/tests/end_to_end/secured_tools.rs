@@ -1,6 +1,10 @@
 //! `janus up --secure`, and the project's own tools on a secured cluster.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
 use serde_json::Value;
 use tests::{
@@ -37,15 +41,76 @@ fn assert_secrets_are_private(cluster: &Cluster) {
     assert_eq!(credentials.stdout, "", "readable SCRAM credentials");
 }
 
+/// The client port rejects anonymous writes, and the servers have logged in to each other.
+fn assert_ensemble_needs_a_login(cluster: &Cluster) {
+    const NO_AUTH: i32 = -102;
+    const SET_DATA: i32 = 5;
+    let config = read(cluster, "zookeeper-1/zoo.cfg");
+    let port = config.lines().find_map(|it| it.strip_prefix("clientPort=")).unwrap();
+    let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let mut exchange = |words: &[i32], rest: &[u8]| {
+        let length = [(4 * words.len() + rest.len()) as i32];
+        let frame = Vec::from_iter(length.iter().chain(words).flat_map(|it| it.to_be_bytes()));
+        stream.write_all(&[&frame, rest].concat()).unwrap();
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).unwrap();
+        let mut response = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut response).unwrap();
+        response
+    };
+    // The first frame opens a session.
+    exchange(&[0, 0, 0, 30_000, 0, 0, 16], &[0; 16]);
+    for path in ["/", "/zookeeper/quota", "/janus", "/janus/controller"] {
+        // No data, and a version that no znode has.
+        let rest = [path.as_bytes(), &[0; 4], &[1; 4]].concat();
+        let response = exchange(&[1, SET_DATA, path.len() as i32], &rest);
+        assert_eq!(response[12..16], NO_AUTH.to_be_bytes(), "{path}");
+    }
+    assert!(config.contains("quorum.auth.serverRequireSasl=true"));
+    assert!(
+        read(cluster, "zookeeper-1/server.log").contains("completed the authentication using SASL")
+    );
+    assert!(cluster.logs().iter().all(|(_, log)| !log.contains("has no chroot")));
+}
+
+/// `--open` keeps the token off the command line, and silent connections do not block the page.
+fn check_opened_console(cluster: &Cluster) {
+    let opener = cluster.folder().join("xdg-open");
+    fs::write(&opener, "#!/bin/sh\necho \"$@\" >\"$0.arguments\"\n").unwrap();
+    fs::set_permissions(&opener, fs::Permissions::from_mode(0o700)).unwrap();
+    let path = format!("{}:/usr/bin:/bin", cluster.folder().display());
+    let mut console = cluster.janus("console --port 0 --open").variable("PATH", &path).start();
+    let url = console.wait_for("the URL", |line| line.contains("?token="));
+    let page = eventually("the browser starts", || {
+        let arguments = fs::read_to_string(opener.with_extension("arguments")).ok()?;
+        arguments.strip_suffix('\n').map(String::from)
+    });
+    assert_eq!(fs::metadata(&page).unwrap().permissions().mode() & 0o077, 0);
+    let address = url.split('/').nth(2).unwrap();
+    let _silent = Vec::from_iter((0..600).map(|_| TcpStream::connect(address).unwrap()));
+    Browser::open(&format!("file://{page}")).wait_for("the topic", &contains("orders"));
+    console.interrupt();
+    console.finish();
+    assert!(!fs::exists(page).unwrap());
+}
+
 #[test]
 fn a_secured_cluster_keeps_its_administrator_through_a_switch_and_a_restart() {
     with_cluster(&["--secure"], |cluster| {
         cluster.janus("topics create orders --partitions 1").success();
         cluster.janus("produce orders").input("one\n").success();
+        if cluster.mode != Mode::Raft {
+            assert_ensemble_needs_a_login(cluster);
+        }
         let other = if cluster.mode == Mode::Raft { "zookeeper" } else { "raft" };
         cluster.janus(&format!("mode switch --to {other}")).success();
         cluster.janus("down").success();
-        cluster.janus("up --detach").success();
+        let typo = cluster.janus("up --detach --set listener.name.clinet.ssl.client.auth=required");
+        assert!(typo.run().failure(2).contains("unknown listener"));
+        let setting = "listener.name.client.ssl.client.auth=requested";
+        cluster.janus("up --detach --set").argument(setting).success();
+        assert!(read(cluster, "broker-1/server.properties").contains(setting));
         cluster.janus("brokers add").success();
         let settings = cluster.data().join("librdkafka.properties");
         cluster.kcat("-P -t orders -F").argument(settings).input("two\n").success();
@@ -64,6 +129,7 @@ fn remote_tools_need_credentials_and_explain_failures() {
         let listed = cluster.kafka_tool("kafka-topics", "--list --command-config").argument(&admin);
         assert!(listed.success().contains("orders"));
 
+        check_opened_console(cluster);
         let error = remote(cluster, "topics list").run().failure(1);
         assert!(error.contains("--command-config"), "{error}");
         let wrong = cluster.folder().join("wrong.properties");

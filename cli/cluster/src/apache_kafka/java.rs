@@ -19,6 +19,7 @@ const SHIPPED: [&str; 6] = [
     "-XX:+ExplicitGCInvokesConcurrent",
     "-Djava.awt.headless=true",
 ];
+const STORAGE_TOOL: &str = "kafka.tools.StorageTool";
 /// JVM flags for fast startup and low memory use.
 const SMALL: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
@@ -75,8 +76,19 @@ pub(super) fn format(
     let file = id.properties(folder).display().to_string();
     // A single argument, because a cluster ID may begin with a dash.
     let id_option = format!("--cluster-id={cluster_id}");
-    let words = ["kafka.tools.StorageTool", "format", &id_option, "--config", &file];
+    let words = [STORAGE_TOOL, "format", &id_option, "--config", &file];
     java(options, flags, id, folder, &words)
+}
+
+/// Moves the arguments of [`format()`] into a private file, because every local user can read a
+/// command line. Java expands `@FILE` only up to the main class, so that moves too.
+pub(super) fn hide_arguments(arguments: &mut Vec<String>, file: &Path) -> anyhow::Result<()> {
+    let class =
+        arguments.iter().position(|it| it == STORAGE_TOOL).expect("the line runs this tool");
+    let quote = |word: String| format!("\"{}\"\n", word.replace('\\', "\\\\").replace('"', "\\\""));
+    crate::secure::write_private(file, &arguments.drain(class..).map(quote).collect::<String>())?;
+    arguments.push(format!("@{}", file.display()));
+    Ok(())
 }
 
 fn java(

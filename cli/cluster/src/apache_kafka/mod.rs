@@ -313,6 +313,8 @@ impl KafkaCluster {
                             scram_argument(user, &files.admin_password()?),
                         ]);
                     }
+                    let file = server.id.folder(&self.folder).join("format.arguments");
+                    java::hide_arguments(&mut arguments, &file)?;
                 }
                 let mut process = tokio::process::Command::new(&program);
                 let output = process.args(arguments).kill_on_drop(true).output().await;

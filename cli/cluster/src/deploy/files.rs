@@ -5,7 +5,7 @@ use std::path::Path;
 use super::{Deployment, Host, INSTALL_DIRECTORY};
 use crate::java::{FIND_ZOOKEEPER, LOGGING};
 use crate::properties::applies;
-use crate::secure::server_settings;
+use crate::secure::{DEDICATED_ENSEMBLE, server_settings};
 use crate::{Mode, Role};
 
 const START: &str = include_str!("start.sh");
@@ -82,6 +82,10 @@ impl Deployment {
                 let voters = Vec::from_iter(voters.map(|(id, it)| format!("{id}@{}", it.at(9093))));
                 format!("controller.quorum.voters={}", voters.join(","))
             }
+            Mode::ZooKeeper if self.secure => {
+                let connect = endpoints(controllers, 2181) + "/janus";
+                format!("zookeeper.connect={connect}\n{DEDICATED_ENSEMBLE}={connect}")
+            }
             Mode::ZooKeeper => format!("zookeeper.connect={}/janus", endpoints(controllers, 2181)),
         };
         format!(
@@ -139,11 +143,9 @@ impl Deployment {
         let servers = (1..).zip(&self.hosts[..self.controllers]);
         let servers =
             Vec::from_iter(servers.map(|(id, it)| format!("server.{id}={}:3888\n", it.at(2888))));
-        let (mut config, mut unit) =
+        let (config, mut unit) =
             (ZOO_CFG.to_owned() + "\n" + &servers.concat(), ZOOKEEPER_UNIT.to_owned());
         if self.secure {
-            config +=
-                "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n";
             let login = " -Djava.security.auth.login.config=/etc/zookeeper/jaas.conf -cp ";
             unit = unit.replacen(" -cp ", login, 1);
         }

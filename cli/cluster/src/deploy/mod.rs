@@ -89,7 +89,10 @@ impl Deployment {
         for (index, host) in deployment.hosts.iter().enumerate() {
             let own = directory.join("hosts").join(&host.name);
             keep(&own.join("secret"), &secret)?;
-            for (name, text) in deployment.files(index) {
+            for (name, mut text) in deployment.files(index) {
+                if let Some(security) = security.as_ref().filter(|_| name == "zoo.cfg") {
+                    text += &security.zookeeper_settings()?;
+                }
                 keep(&own.join(name), &text)?;
             }
             if let Some(security) = security.as_ref().filter(|_| index < deployment.controllers) {
