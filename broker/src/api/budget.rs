@@ -71,10 +71,16 @@ impl Budget {
 
 /// Drops all but a few repetitions, each of which would add a whole description to the response.
 pub(super) fn limit_repetitions<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
+    let mut admit = repetition_filter();
+    items.retain(|item| admit(key(item)));
+}
+
+/// Returns a predicate that accepts each key once, and the first few repetitions.
+pub(super) fn repetition_filter<K: Ord>() -> impl FnMut(K) -> bool {
     let (mut seen, mut repetitions) = (BTreeSet::new(), 0);
-    items.retain(|item| {
-        let is_new = seen.insert(key(item));
+    move |key| {
+        let is_new = seen.insert(key);
         repetitions += usize::from(!is_new);
         is_new || repetitions <= REPETITIONS_MAX
-    });
+    }
 }

@@ -8,7 +8,7 @@ use kafka::ErrorCode;
 use kafka::messages::*;
 
 use super::Context;
-use super::budget::limit_repetitions;
+use super::budget::{limit_repetitions, repetition_filter};
 
 /// Each filter of ListGroups is compared with every group. Fewer than 20 values have a meaning.
 const LIST_FILTERS_MAX: usize = 100;
@@ -81,7 +81,12 @@ pub(super) async fn offset_fetch(
         image.topics.get(&it.topic).is_some_and(|topic| topic.id == it.topic_id)
     };
     let mut groups = Vec::new();
-    for group in wire::fetch_offsets(&request, context.version, find) {
+    for mut group in wire::fetch_offsets(&request, context.version, find) {
+        // A committed offset can have kilobytes of metadata.
+        let mut admit = repetition_filter();
+        for topic in group.request.topics.iter_mut().flatten() {
+            topic.partitions.retain(|partition| admit((topic.topic_id, *partition)));
+        }
         let query = Request::FetchOffsets(group.request.clone());
         let reply = context.broker.groups.call(&group.request.group_id, query).await;
         let mut found = expect_reply!(reply, Reply::FetchOffsets);

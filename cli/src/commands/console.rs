@@ -141,7 +141,7 @@ impl Top {
 
 async fn show(observer: &Observer, output: &Output) -> Result<()> {
     let mut views = observer.views();
-    let is_live = std::io::stdout().is_terminal() && output.format == Format::Table;
+    let is_live = io::stdout().is_terminal() && output.format == Format::Table;
     if !is_live {
         let view = views.wait_for(|view| is_telling(view)).await?.clone();
         let (columns, rows) = SCREEN_DEFAULT;
@@ -178,7 +178,7 @@ fn is_telling(view: &View) -> bool {
 }
 
 fn size() -> (usize, usize) {
-    match rustix::termios::tcgetwinsize(std::io::stdout()) {
+    match rustix::termios::tcgetwinsize(io::stdout()) {
         Ok(size) if size.ws_row > 1 => (size.ws_col.into(), size.ws_row.into()),
         _ => SCREEN_DEFAULT,
     }

@@ -7,6 +7,7 @@ mod coordinator_records;
 mod framing;
 mod groups;
 mod jaas;
+mod jwks;
 mod properties;
 mod providers;
 mod requests;
@@ -27,7 +28,7 @@ pub struct Target {
     heap_bytes: u64,
 }
 
-pub static TARGETS: [Target; 8] = [
+pub static TARGETS: [Target; 9] = [
     Target {
         name: "requests",
         seeds: requests::seeds,
@@ -44,6 +45,7 @@ pub static TARGETS: [Target; 8] = [
     Target { name: "groups", seeds: groups::seeds, parse: groups::parse, heap_bytes: 16 * MIB },
     Target { name: "sasl", seeds: sasl::seeds, parse: sasl::parse, heap_bytes: MIB },
     Target { name: "providers", seeds: providers::seeds, parse: providers::parse, heap_bytes: MIB },
+    Target { name: "jwks", seeds: jwks::seeds, parse: jwks::parse, heap_bytes: MIB },
     Target { name: "jaas", seeds: jaas::seeds, parse: jaas::parse, heap_bytes: MIB },
     Target {
         name: "properties",

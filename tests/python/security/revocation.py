@@ -14,6 +14,8 @@ from wire import Connection, bearer, plain, sized
 
 LISTENER = "SASL_PLAINTEXT"
 FETCH = Api(schemas()[1], 11)
+# Without a fetch session, whose id would differ between two responses.
+REPEATABLE = Content(values={"SessionEpoch": -1})
 
 
 def start(cluster: Cluster) -> Server:
@@ -84,13 +86,13 @@ def removed_acls(broker: Server, apis: list[Api]) -> None:
     collecting.socket.sendall(sized(FETCH.frame(Content(b"bell", next(FETCH.body.arrays()), 2, values))))
     queued = {api: log_in(broker, "bob") for api in apis}
     for api, connection in queued.items():
-        connection.socket.sendall(long_poll(b"bell") + sized(api.frame(Content())))
+        connection.socket.sendall(long_poll(b"bell") + sized(api.frame(REPEATABLE)))
     janus(broker, "acls remove --user bob --yes")
     produce("bell", b"revoked")
     responses = {api: (it.receive(), it.receive()) for api, it in queued.items()}
     fresh = log_in(broker, "bob")
     for api, (polled, response) in responses.items():
-        assert b"revoked" not in polled and response == fresh.exchange(api.frame(Content())), (api.name, api.version)
+        assert b"revoked" not in polled and response == fresh.exchange(api.frame(REPEATABLE)), (api.name, api.version)
     assert b"collected" not in collecting.receive() and b"orders" in janus(broker, "topics list")
 
 
@@ -99,7 +101,7 @@ def ended_sessions(broker: Server, apis: list[Api]) -> None:
     for api, connection in queued.items():
         parts = (b'{"alg":"none"}', b'{"sub":"alice","exp":%f}' % (time.time() + 2))
         assert connection.login("OAUTHBEARER", bearer("".join(f"{encode(it)}." for it in parts))) == 0
-        connection.socket.sendall(long_poll(b"orders") + sized(api.frame(Content())))
+        connection.socket.sendall(long_poll(b"orders") + sized(api.frame(REPEATABLE)))
     for api, connection in queued.items():
         # On a slow machine, the session may end even before the long poll starts.
         data = connection.socket.makefile("rb").read()
