@@ -81,8 +81,11 @@ impl Providers {
 }
 
 /// Replaces the variables in all values, and removes the settings of the providers.
-pub fn resolve_all(properties: &Properties) -> Result<Properties, Error> {
-    let providers = Providers::new(properties, &crate::environment().collect())?;
+pub fn resolve_all(
+    properties: &Properties,
+    environment: impl Iterator<Item = (String, String)>,
+) -> Result<Properties, Error> {
+    let providers = Providers::new(properties, &environment.collect())?;
     let others = properties.iter().filter(|(key, _)| !is_provider_key(key));
     others
         .map(|(key, value)| Ok((key.clone(), providers.resolve(key, value)?.trim().into())))

@@ -69,7 +69,8 @@ impl Credentials {
     pub fn install(path: &Path) -> Result<&'static Self, CredentialsError> {
         let install = || {
             let properties = config::client_properties::read(path)?;
-            let credentials = Self::new(&config::providers::resolve_all(&properties)?)?;
+            let credentials =
+                Self::new(&config::providers::resolve_all(&properties, config::environment())?)?;
             INSTALLED.set(credentials).map_err(|_| Reason::AlreadyInstalled)
         };
         install()

@@ -12,9 +12,15 @@ use webpki::{
 };
 
 use crate::Certificate;
-use crate::context::Side;
 
 const ANY_EXTENDED_KEY_USAGE: &[usize] = &[2, 5, 29, 37, 0];
+
+/// One end of a connection.
+#[derive(Clone, Copy)]
+pub(crate) enum Side {
+    Client,
+    Server,
+}
 
 /// A peer's certificate that is not accepted.
 #[derive(Debug, thiserror::Error)]

@@ -10,6 +10,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
+use crate::chain::Side;
 use crate::stores::{Certificates, Identity, Source, pem};
 use crate::verify::Verifier;
 use crate::{Certificate, Error, Properties, property};
@@ -40,13 +41,6 @@ impl Inputs {
             trust_store: Source::trust_store(properties)?,
         })
     }
-}
-
-/// Which end of a connection a [`Context`] is for.
-#[derive(Clone, Copy)]
-pub(crate) enum Side {
-    Client,
-    Server,
 }
 
 pub(crate) enum Config {

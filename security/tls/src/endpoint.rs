@@ -8,7 +8,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::context::{Config, Context, Inputs, Side, system_roots};
+use crate::chain::Side;
+use crate::context::{Config, Context, Inputs, system_roots};
 use crate::stores::pem::encode_certificates;
 use crate::stream::{ReadAhead, Stream};
 use crate::{Certificate, Error, Pem, Properties, Trial};

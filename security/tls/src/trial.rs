@@ -5,8 +5,8 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConnection};
 
 use crate::Error;
-use crate::chain::explain;
-use crate::context::{Config, Context, Inputs, Side};
+use crate::chain::{Side, explain};
+use crate::context::{Config, Context, Inputs};
 
 /// TLS 1.2 needs two round trips, and TLS 1.3 fewer.
 const ROUND_TRIPS: usize = 3;

@@ -15,8 +15,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use crate::Certificate;
-use crate::chain::Trust;
-use crate::context::Side;
+use crate::chain::{Side, Trust};
 use crate::stores::Certificates;
 
 #[derive(Debug)]

@@ -41,7 +41,7 @@ fn assert_secrets_are_private(cluster: &Cluster) {
     assert_eq!(credentials.stdout, "", "readable SCRAM credentials");
 }
 
-/// The client port rejects anonymous writes, and the servers have logged in to each other.
+/// The client port rejects anonymous writes, and the quorum ports need a login.
 fn assert_ensemble_needs_a_login(cluster: &Cluster) {
     const NO_AUTH: i32 = -102;
     const SET_DATA: i32 = 5;
@@ -68,9 +68,6 @@ fn assert_ensemble_needs_a_login(cluster: &Cluster) {
         assert_eq!(response[12..16], NO_AUTH.to_be_bytes(), "{path}");
     }
     assert!(config.contains("quorum.auth.serverRequireSasl=true"));
-    assert!(
-        read(cluster, "zookeeper-1/server.log").contains("completed the authentication using SASL")
-    );
     assert!(cluster.logs().iter().all(|(_, log)| !log.contains("has no chroot")));
 }
 
@@ -118,6 +115,10 @@ fn a_secured_cluster_keeps_its_administrator_through_a_switch_and_a_restart() {
         assert_eq!(records, "one\ntwo\n");
         cluster.wait_until_in_sync();
         assert_secrets_are_private(cluster);
+        if other == "zookeeper" {
+            let log = read(cluster, "zookeeper-1/server.log");
+            assert!(log.contains("completed the authentication using SASL"), "between its servers");
+        }
     });
 }
 
@@ -277,7 +278,7 @@ fn soak_the_lab_and_the_demo_run_on_secured_clusters() {
     let lab =
         janus("lab run leader-kill --secure --mode both --beside kafka-4.3 --repeats 1 --out");
     for program in [lab.argument(directory.path().join("run")), janus("demo --secure")] {
-        let report = program.words("-o json").limit(std::time::Duration::from_secs(400)).success();
+        let report = program.words("-o json").limit(Duration::from_secs(400)).success();
         assert_eq!(serde_json::from_str::<Value>(&report).unwrap()["verdict"], "pass");
     }
 }

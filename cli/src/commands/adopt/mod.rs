@@ -213,7 +213,7 @@ impl Plan {
             };
         }
         // Other variables stay, so that the new files contain no passwords.
-        let mut resolved = config::providers::resolve_all(&properties)
+        let mut resolved = config::providers::resolve_all(&properties, config::environment())
             .map_err(|error| Usage::new(format!("{}: {error}", self.config.display())))?;
         properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));
         if properties.contains_key("process.roles") || !properties.contains_key("zookeeper.connect")
