@@ -8,5 +8,6 @@ mod draining;
 mod features;
 mod images;
 mod memory;
+mod precondition;
 mod properties;
 mod support;

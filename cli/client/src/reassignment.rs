@@ -171,7 +171,12 @@ impl Client {
                     let arrived = names.extract_if(.., |it| !ongoing.contains_key(it));
                     self.unthrottle(&Vec::from_iter(arrived)).await?;
                 }
-                copies.go_on(self, &ongoing).await?;
+                if let Err(error) = copies.go_on(self, &ongoing).await {
+                    bail!(
+                        "{error:#}; the reassignment is still pending: run the command again to \
+                         wait for it, or run `janus topics move --cancel`"
+                    );
+                }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             self.verify_arrival(some).await?;

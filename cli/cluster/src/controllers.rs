@@ -56,9 +56,9 @@ impl Quorum {
         self.view.as_ref().map(|view| view.active_id).filter(|id| *id >= 0)
     }
 
-    /// The active controller, if it responded itself. Standbys keep reporting a hung controller as active for a while.
+    /// The active controller, if it reports that itself. Standbys also name a leader that hangs or cannot commit.
     pub fn confirmed_active(&self) -> Option<i32> {
-        self.active().filter(|id| self.answered.contains(id))
+        self.active().filter(|id| self.view.as_ref().is_some_and(|it| it.answered_by == *id))
     }
 
     /// Fails if controllers respond, but none accepts our secret.

@@ -8,9 +8,10 @@ use clap::Args;
 use grpc::auth::Credentials;
 use grpc::change_quorum_request::Change;
 use grpc::client::ControllerClient;
-use grpc::{ChangeQuorumRequest, DescribeQuorumReply, QuorumMember, SubmitRequest};
+use grpc::{ChangeQuorumRequest, DescribeQuorumReply, NotActive, QuorumMember, SubmitRequest};
 use metadata::{Command, Record, codec};
 use tokio::time::timeout;
+use tonic::Code;
 
 use crate::arguments::Common;
 use client::Client;
@@ -28,6 +29,7 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
 const ELECTIONS_MAX: usize = 5;
 /// A new voter first fetches all metadata.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
+const NONE_ACTIVE: &str = "no controller is active; `janus status` shows the cause";
 
 /// Add a running controller to the voters
 #[derive(Debug, Args)]
@@ -79,6 +81,10 @@ impl QuorumRemoveCommand {
         if let Some(member) = member {
             let disk = member.directory_id.clone();
             controllers.change(common, self.id, Change::RemoveDirectoryId(disk)).await?;
+        } else if let Ok(candidate) = controllers.member(self.id)
+            && controllers.check_that_it_answers(self.id, &candidate.endpoint).await.is_ok()
+        {
+            bail!("controller {} is running and could still be elected; stop it first", self.id);
         }
         let deadline = Instant::now() + ELECTED_WITHIN;
         let removed = loop {
@@ -184,7 +190,7 @@ impl Controllers {
         let deadline = Instant::now() + ELECTED_WITHIN;
         loop {
             let found = Self::find(common).await?;
-            if found.active().is_some() || Instant::now() >= deadline {
+            if found.quorum.confirmed_active().is_some() || Instant::now() >= deadline {
                 return Ok(found);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -230,7 +236,7 @@ impl Controllers {
 
     pub(super) async fn connect_to_active(&self) -> Result<ControllerClient> {
         let active = self.active();
-        let active = active.context("no controller is active; `janus status` shows the cause")?;
+        let active = active.context(NONE_ACTIVE)?;
         self.connect(&self.member(active)?.endpoint).await
     }
 
@@ -300,11 +306,23 @@ impl Controllers {
             tonic::Request::new(ChangeQuorumRequest { cluster_id, id, change: Some(change) });
         request.set_timeout(CHANGE_TIMEOUT);
         let changed = client.change_quorum(request).await;
-        let reply = changed.map_err(|status| anyhow!("{}", status.message()))?.into_inner();
-        if reply.not_active.is_some() {
-            bail!("the active controller changed: run the command again");
-        }
-        Ok(())
+        let reply = changed.map_err(|status| match status.code() {
+            Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable | Code::Unknown => anyhow!(
+                "the change of the voters may be pending: the active controller did not respond \
+                 ({}); check with `janus quorum status`",
+                status.message()
+            ),
+            _ => anyhow!("{}", status.message()),
+        })?;
+        check_active(reply.into_inner().not_active.as_ref())
+    }
+}
+
+fn check_active(redirect: Option<&NotActive>) -> Result<()> {
+    match redirect {
+        None => Ok(()),
+        Some(it) if it.active_id < 0 => bail!(NONE_ACTIVE),
+        Some(_) => bail!("the active controller changed: run the command again"),
     }
 }
 
@@ -329,9 +347,7 @@ pub(super) async fn submit(
     request.set_timeout(SUBMIT_TIMEOUT);
     let reply = client.submit(request).await.map_err(|status| anyhow!("{}", status.message()))?;
     let reply = reply.into_inner();
-    if reply.not_active.is_some() {
-        bail!("the active controller changed: run the command again");
-    }
+    check_active(reply.not_active.as_ref())?;
     let outcome = reply.outcomes.first().context("the controller sent no outcome")?;
     codec::decode_outcome(outcome)?.map_err(|refusal| anyhow!("{refusal}"))
 }

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use metadata::control::RegisterBroker;
+use metadata::control::{RegisterBroker, check_disruption};
 use metadata::features::{Build, Levels};
 use metadata::identity::{Conflict, ConflictKind, digest};
 use metadata::{
@@ -274,7 +274,8 @@ impl Driver {
             }
             before.iter().for_each(|record| seen.apply(record));
         }
-        (before, decide(defaults, &seen, command))
+        let checked = check_disruption(defaults, &seen, command);
+        (before, checked.and_then(|()| decide(defaults, &seen, command)))
     }
 
     /// Whether a registration proves that the previous incarnation is dead: the old process has no

@@ -12,8 +12,9 @@
 //! Begin with `store`. Storage of the log and its snapshots: `types`, `format`, `machine`, `log`,
 //! `database`, `storage`, `snapshot`. Communication between controllers: `messages`, `wire`,
 //! `peer`, `sender`, `service`, `groups`. Bootstrap, elections and membership changes: `bootstrap`,
-//! `leadership`, `ticking`, `failover`, `quorum`, `joint_consensus`. All of it runs on a dedicated
-//! thread (`thread`). `checkpoint` and `wal` detect a log that has lost synced writes.
+//! `leadership`, `ticking`, `failover`, `quorum`, `precondition`, `joint_consensus`. All of it runs
+//! on a dedicated thread (`thread`). `checkpoint` and `wal` detect a log that has lost synced
+//! writes.
 //! `addresses` and `routes` follow voters that move.
 //!
 //! This crate contains no controller logic. It applies the records that it is given, unchanged.
@@ -33,6 +34,7 @@ mod machine;
 pub mod memory;
 mod messages;
 mod peer;
+mod precondition;
 mod quorum;
 mod rocks;
 mod routes;

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use crate::config::Voter;
 use crate::groups::is_not_open;
 use crate::joint_consensus::CHANGE_TIMEOUT;
+use crate::precondition;
 use crate::store::RaftStore;
 use crate::types::{Member as Node, Metrics, NodeKey, TypeConfig};
 
@@ -66,7 +67,14 @@ pub enum QuorumError {
     /// Another change is in progress. Retry later.
     #[error("another voter change is in progress")]
     InProgress,
-    /// The request is invalid. Nothing was changed.
+    /// The change is in the log but not committed. Start the voters that are down.
+    #[error(
+        "the change of the voters is pending: it completes when a majority of the old and of the \
+         new voters is running. Start the controllers that are down, and check with `janus quorum \
+         status`. If they are lost, run `janus quorum recover`"
+    )]
+    Pending,
+    /// The request is invalid or unsafe. Nothing was changed.
     #[error("{0}")]
     Invalid(String),
     /// The outcome is unknown. Describe the quorum before retrying.
@@ -158,18 +166,34 @@ impl RaftStore {
         })
     }
 
-    /// Changes the membership of the quorum.
+    /// Changes the membership of the quorum, if enough voters are running to commit the change.
     async fn change(
         &self,
         change: ChangeMembers<NodeKey, Node>,
         retain: bool,
     ) -> Result<(), QuorumError> {
-        let raft = self.raft.clone();
-        // openraft performs the second step of a change in this future. Spawn it, so that it
-        // completes even if the caller is cancelled.
-        let changing = tokio::spawn(async move { raft.change_membership(change, retain).await });
-        let changed = async { changing.await.expect("a change does not panic") };
-        within(CHANGE_TIMEOUT, changed).await
+        let (raft, lease) = (self.raft.clone(), self.links.timing.lease);
+        let permit = self.changing.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| QuorumError::InProgress)?;
+        // Spawned, so that the permit outlives a caller that is cancelled.
+        let checked = tokio::spawn(async move {
+            let _permit = permit;
+            if let Err(rejection) = precondition::check(&raft, &change, lease).await {
+                return Err(QuorumError::Invalid(rejection.to_string()));
+            }
+            // openraft performs the second step of a change in this future. Spawn it, so that it
+            // completes even after the timeout.
+            let changing =
+                tokio::spawn(async move { raft.change_membership(change, retain).await });
+            let changed = async { changing.await.expect("a change does not panic") };
+            within(CHANGE_TIMEOUT, changed).await
+        });
+        let outcome = checked.await.map_err(|error| QuorumError::Unavailable(error.to_string()))?;
+        if matches!(outcome, Err(QuorumError::Invalid(_))) {
+            // A deposed leader gets no responses, which says nothing about the voters.
+            self.check_leader()?;
+        }
+        outcome
     }
 
     /// Removes a voter or an observer, identified by its node id and directory id.
@@ -313,7 +337,7 @@ async fn within<T>(
         Ok(Err(RaftError::Fatal(error))) => {
             return Err(QuorumError::Unavailable(error.to_string()));
         }
-        Err(_) => return Err(QuorumError::Unavailable(format!("timed out after {timeout:?}"))),
+        Err(_) => return Err(QuorumError::Pending),
     };
     Err(match error {
         ClientWriteError::ForwardToLeader(forward) => {

@@ -56,6 +56,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct RaftStore {
     pub(crate) raft: Raft,
     pub(crate) links: Arc<Links>,
+    /// One permit, so that the voters do not change between the check of a change and its proposal.
+    pub(crate) changing: Arc<Semaphore>,
     config: RaftConfig,
     database: Database,
     state: SharedState,
@@ -166,7 +168,18 @@ impl RaftStore {
             warnings: Default::default(),
         });
         let tasks = Mutex::new(tasks);
-        Ok(Self { raft, links, config, database, state, service, leadership, tasks, thread: None })
+        Ok(Self {
+            raft,
+            links,
+            changing: Arc::new(Semaphore::new(1)),
+            config,
+            database,
+            state,
+            service,
+            leadership,
+            tasks,
+            thread: None,
+        })
     }
 
     /// The gRPC service through which the other controllers reach this store's raft group, and no

@@ -14,6 +14,7 @@ mod features;
 mod mode;
 mod partition;
 mod placement;
+mod precondition;
 mod producer_ids;
 mod reassignment;
 mod reconcile;
@@ -31,6 +32,7 @@ use uuid::Uuid;
 
 pub use self::access::AlterClientQuota;
 pub use self::features::{Report, Server, UpdateFeatures, admit, confine};
+pub use self::precondition::check_disruption;
 pub use self::state::Defaults;
 use self::state::State;
 pub use self::topic::check_name as check_topic_name;

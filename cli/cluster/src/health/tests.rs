@@ -356,6 +356,20 @@ fn a_controller_that_hangs_is_not_active_although_the_others_still_name_it() {
 }
 
 #[test]
+fn a_leader_that_cannot_commit_is_failing_although_a_follower_still_names_it() {
+    let world = World::new(Mode::Raft, &[ServerId::controller(102)]);
+    for access in [Access::Local, Access::WithSecret] {
+        let mut seen = world.observe(access);
+        let leader = DescribeQuorumReply { active_id: -1, ..world.reply(101) };
+        seen.controllers.insert("controller-101:1".into(), Ok(leader));
+        seen.relayed = Relayed::TimedOut;
+        let status = assess(&seen);
+        assert_eq!((status.health, status.controller), (Health::Failing, None));
+        assert!(status.problems[0].contains("janus quorum recover"), "{:?}", status.problems);
+    }
+}
+
+#[test]
 fn a_leader_without_followers_is_failing_before_it_steps_down() {
     let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithSecret);
     for address in ["controller-102:1", "controller-103:1"] {

@@ -7,3 +7,4 @@ mod crash;
 mod faults;
 mod quorum;
 mod support;
+mod voters;

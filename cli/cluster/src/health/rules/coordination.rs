@@ -98,6 +98,10 @@ impl Rules<'_> {
                 format!("none responds at {}", some(&addresses))
             }
             _ if up >= needed && lacks_ensemble => "an election needs the ensemble".to_owned(),
+            _ if !is_zookeeper && (needed..all).contains(&up) => format!(
+                "{up} of {all} can vote, and an election or a change of the voters may be pending; if \
+                 this lasts, start the other voters or, if their disks are lost, run `janus quorum recover`"
+            ),
             _ if up >= needed => {
                 "an election is in progress, or the controllers are not responding".to_owned()
             }

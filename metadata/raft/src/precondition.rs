@@ -1,0 +1,95 @@
+//! The check that precedes every change of the voters.
+//!
+//! A membership takes effect when it is appended, and cannot be withdrawn. If the old or the new
+//! voters have no running majority, nothing is committed from then on.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use metadata::ControllerId;
+use metadata::can_stop::{Blocker, Redundancy};
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::TypeConfigExt;
+
+use crate::types::{Member, Metrics, NodeKey, Raft, TypeConfig};
+
+/// Voters get the leader's lease to respond, but at least this long.
+const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A set of voters that could not commit.
+#[derive(Debug)]
+pub(crate) struct NoMajority {
+    blocker: Blocker,
+    unavailable: Vec<ControllerId>,
+}
+
+/// Waits until a majority of the old voters and of the new ones has the committed log, and has
+/// acknowledged a message that was sent after this call. An earlier acknowledgement may come from
+/// a controller that has just died.
+pub(crate) async fn check(
+    raft: &Raft,
+    change: &ChangeMembers<NodeKey, Member>,
+    lease: Duration,
+) -> Result<(), NoMajority> {
+    let initial = metrics(raft);
+    let old: BTreeSet<NodeKey> =
+        initial.membership_config.get_joint_config().last().cloned().unwrap_or_default();
+    let new: BTreeSet<NodeKey> = match change {
+        ChangeMembers::AddVoterIds(added) => old.union(added).copied().collect(),
+        ChangeMembers::RemoveVoters(removed) => old.difference(removed).copied().collect(),
+        // The other changes that this crate makes concern observers and endpoints.
+        _ => return Ok(()),
+    };
+    let committed = initial.cluster_committed.map(|it| it.index);
+    let started = TypeConfig::now();
+    let deadline = tokio::time::Instant::now() + lease.max(RESPONSE_TIMEOUT_MIN);
+    // This fails only if raft has stopped, and then no voter responds.
+    let _ = raft.trigger().heartbeat().await;
+    loop {
+        let now = metrics(raft);
+        let is_in_sync = |key: &NodeKey| {
+            let sent = now.heartbeat.as_ref().and_then(|it| *it.get(key)?);
+            let matched = now.replication.as_ref().and_then(|it| *it.get(key)?);
+            let responds = sent.is_some_and(|at| at.into_inner() >= started);
+            *key == now.id || (responds && matched.map(|it| it.index) >= committed)
+        };
+        let in_sync: BTreeSet<NodeKey> = old.union(&new).copied().filter(is_in_sync).collect();
+        let outcome = check_majority(&new, &in_sync).and(check_majority(&old, &in_sync));
+        if outcome.is_ok() || tokio::time::Instant::now() >= deadline {
+            return outcome;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn metrics(raft: &Raft) -> Metrics {
+    raft.metrics().borrow_watched().clone()
+}
+
+fn check_majority(
+    voters: &BTreeSet<NodeKey>,
+    in_sync: &BTreeSet<NodeKey>,
+) -> Result<(), NoMajority> {
+    let unavailable: Vec<ControllerId> = voters.difference(in_sync).map(|it| it.id).collect();
+    let redundancy = Redundancy::of_raft(voters.len(), voters.len() - unavailable.len());
+    match redundancy.check(false, "the controller quorum") {
+        Some(blocker) => Err(NoMajority { blocker, unavailable }),
+        None => Ok(()),
+    }
+}
+
+impl fmt::Display for NoMajority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ids: Vec<String> = self.unavailable.iter().map(ToString::to_string).collect();
+        write!(
+            f,
+            "the voters were not changed: {}; first start or remove the controllers that are down \
+             or lagging: {}",
+            self.blocker,
+            ids.join(", ")
+        )
+    }
+}

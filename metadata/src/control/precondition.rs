@@ -1,0 +1,36 @@
+//! Rejects administrative commands that would make a partition unavailable.
+//!
+//! Reassignments need no check: they drop an in-sync replica only once its replacement, or every
+//! remaining replica, is in sync.
+
+use super::state::{Defaults, State};
+use crate::can_stop::Redundancy;
+use crate::{ClusterImage, Command, ControlError};
+
+/// Rejects the unregistration of a running broker that a partition needs for its minimum ISR. The
+/// active controller calls this on the image that it then decides the command on.
+pub fn check_disruption(
+    defaults: &Defaults,
+    image: &ClusterImage,
+    command: &Command,
+) -> Result<(), ControlError> {
+    let Command::UnregisterBroker { id } = command else { return Ok(()) };
+    if image.brokers.get(id).is_none_or(|broker| broker.fenced) {
+        return Ok(());
+    }
+    let state = State { defaults, image };
+    for partition in image.partitions_on(*id).filter(|it| it.isr.contains(id)) {
+        let redundancy = Redundancy {
+            members: partition.replicas.len(),
+            remaining: partition.isr.len() - 1,
+            required: state.min_insync_replicas(partition),
+        };
+        if let Some(blocker) = redundancy.check(false, format_args!("partition {}", partition.id)) {
+            return Err(ControlError::InvalidRequest(format!(
+                "broker {id} is running, and without it {blocker}; run `janus brokers drain {id}` \
+                 and stop the broker first"
+            )));
+        }
+    }
+    Ok(())
+}

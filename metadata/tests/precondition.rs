@@ -1,0 +1,26 @@
+//! Which brokers may be unregistered.
+
+use metadata::contract::{broker, partition};
+use metadata::control::check_disruption;
+use metadata::{Broker, BrokerId, ClusterImage, Command, Defaults, Partition, Record, Topic, Uuid};
+
+/// Brokers 1 to 3 have a replica, and are fenced unless they are in `isr`. Broker 4 has none.
+fn removable(isr: &[BrokerId]) -> Vec<BrokerId> {
+    let mut image = ClusterImage::default();
+    for id in 1..=4 {
+        let fenced = id != 4 && !isr.contains(&id);
+        image.apply(&Record::Broker(Broker { fenced, ..broker(id, id.into()) }));
+    }
+    image.apply(&Partition { isr: isr.into(), ..partition("orders", 0, &[1, 2, 3]) }.into());
+    image.apply(&Record::Topic(Topic { name: "orders".into(), id: Uuid::max(), partitions: 1 }));
+    let defaults = Defaults { min_insync_replicas: 2, ..Defaults::default() };
+    let check = |id| check_disruption(&defaults, &image, &Command::UnregisterBroker { id });
+    (1..=4).filter(|id| check(*id).is_ok()).collect()
+}
+
+#[test]
+fn a_broker_that_the_minimum_isr_needs_cannot_be_unregistered() {
+    assert_eq!(removable(&[1, 2, 3]), [1, 2, 3, 4]);
+    assert_eq!(removable(&[1, 2]), [3, 4]);
+    assert_eq!(removable(&[1]), [2, 3, 4]);
+}
