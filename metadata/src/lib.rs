@@ -21,6 +21,7 @@ pub mod deletion_proof;
 mod delta;
 pub mod features;
 mod fingerprint;
+pub mod healing;
 pub mod identity;
 mod image;
 mod levels;

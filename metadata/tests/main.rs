@@ -6,6 +6,7 @@ mod codec;
 mod control;
 mod draining;
 mod features;
+mod healing;
 mod images;
 mod memory;
 mod precondition;

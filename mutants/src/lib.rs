@@ -160,6 +160,10 @@ mutants! {
     ForgetRejectedBatch = "forget-rejected-batch",
     /// A new leader appends a new producer's second batch although the first went to the previous leader.
     AcceptGapAfterFailover = "accept-gap-after-failover",
+    /// Compaction replaces segments by a cleaned one that it has not synced.
+    SwapBeforeSync = "swap-before-sync",
+    /// The controller moves the replicas of a broker as soon as it is absent.
+    HealWithoutDelay = "heal-without-delay",
 }
 
 /// Those that the tests of `metadata/zookeeper` find, with a real ensemble that answers when it suits them.

@@ -69,6 +69,8 @@ recovery_paths! {
     UncleanRecovery = "unclean-recovery",
     /// A batch was rejected because its predecessor had been.
     OvertakingBatch = "overtaking-batch",
+    /// A replica of a lost broker was replaced without a command.
+    Healed = "healed",
 }
 
 /// One bit for each path.

@@ -131,7 +131,7 @@ impl Segment {
         self.index_files(home)?.iter().try_for_each(|index| index.sync())?;
         let file = self.log(home)?;
         file.set_modified_ms(self.modified_ms)?;
-        file.sync()
+        if mutants::active(mutants::Mutant::SwapBeforeSync) { Ok(()) } else { file.sync() }
     }
 
     /// Renames the files for the next stage of compaction. The `.log` file is renamed last, so its

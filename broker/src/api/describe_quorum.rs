@@ -69,6 +69,8 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
         partitions: vec![partition],
     };
     DescribeQuorumResponse {
+        // Kafka's tools ignore a message without an error code.
+        error_message: Some(Str::from(if version >= NODES_FROM { &*reply.healing } else { "" })),
         topics: vec![topic],
         nodes: nodes.filter_map(node).collect(),
         ..Default::default()

@@ -56,6 +56,7 @@ pub struct SessionOptions {
     /// `initial.broker.registration.timeout.ms`.
     pub registration_timeout_ms: i64,
     pub offers: Offers,
+    pub usage_requests: watch::Sender<grpc::UsageRequest>,
 }
 
 /// Why the broker cannot be a member of the cluster with its configuration.
@@ -347,6 +348,9 @@ impl Session {
                             client,
                             &self.images.published(),
                         );
+                    }
+                    if let Some(request) = reply.usage_request {
+                        self.options.usage_requests.send_replace(request);
                     }
                     if reply.may_shutdown {
                         self.may_shutdown.send_replace(true);

@@ -35,6 +35,7 @@ fn join(configured: &TestController) -> TestBroker {
         credentials: Credentials::none(),
         registration_timeout_ms: 60_000,
         offers: Default::default(),
+        usage_requests: Default::default(),
         registration: Registration {
             build: Default::default(),
             id: 1,

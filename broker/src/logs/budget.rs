@@ -69,6 +69,10 @@ impl Budget {
         Self { directory: directory.to_owned(), spare_bytes: None }
     }
 
+    pub(super) fn spare_bytes(&self) -> Option<u64> {
+        self.spare_bytes
+    }
+
     pub(super) fn spend(&mut self, bytes: u64) -> Result<(), NoSpace> {
         let remaining = self.spare_bytes.and_then(|it| it.checked_sub(bytes));
         self.spare_bytes = Some(remaining.ok_or_else(|| NoSpace {

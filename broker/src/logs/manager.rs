@@ -204,6 +204,14 @@ impl LogManager {
         promised.map(|(at, bytes)| self.health().repair_budget(at, bytes)).collect()
     }
 
+    /// The space for new replicas in the fullest directory that may get one.
+    pub fn spare_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Option<u64> {
+        let budgets = self.repair_budgets(size_of);
+        let candidates = self.directories.placement().candidates();
+        let usable = candidates.into_iter().filter(|at| self.health().has_space(*at));
+        usable.map(|at| budgets[at].spare_bytes()).min().flatten()
+    }
+
     /// What the running copies of lost replicas still need, by directory.
     fn promised_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<u64> {
         let mut promised = vec![0u64; self.directories.len()];

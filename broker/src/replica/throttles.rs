@@ -2,15 +2,16 @@
 //! ISR.
 //!
 //! Unlike in Kafka, replicas in the ISR do not use up the rate, so producers cannot starve a
-//! reassignment.
+//! reassignment. While healing is enabled, a follower throttles all replicas that are being added to it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use config::Settings;
-use metadata::{BrokerId, ClusterImage, ConfigResource, TopicPartition};
+use metadata::{BrokerId, ClusterImage, ConfigResource, Record, TopicPartition, healing};
 use security::{Limit, TokenBuckets};
 
 use super::ReplicaKey;
@@ -27,6 +28,7 @@ const DELAY_MAX: Duration = Duration::from_millis(500);
 pub struct Throttles {
     pub leader: ReplicationThrottle,
     pub follower: ReplicationThrottle,
+    is_healing_enabled: AtomicBool,
 }
 
 #[derive(Default)]
@@ -40,29 +42,57 @@ struct Scope {
     limit: Limit,
     /// The listed partitions of each topic; `None` stands for all.
     topics: BTreeMap<Arc<str>, Option<BTreeSet<i32>>>,
+    /// Whether adding replicas are throttled without being listed.
+    covers_adding: bool,
 }
 
 impl Throttles {
     /// `settings` include the dynamic configuration.
     pub(super) fn configure(&self, settings: &Settings, image: &ClusterImage) {
-        for (throttle, side) in [(&self.leader, "leader"), (&self.follower, "follower")] {
-            throttle.scope.store(Scope::of(settings, image, side).map(Arc::new));
-        }
+        let (me, heals) = (settings.node_id(), settings.bool(healing::ENABLE));
+        self.is_healing_enabled.store(heals, Relaxed);
+        let covers_adding =
+            heals && image.partitions_on(me).any(|it| it.adding_replicas.contains(&me));
+        self.leader.scope.store(Scope::of(settings, image, "leader", false).map(Arc::new));
+        self.follower
+            .scope
+            .store(Scope::of(settings, image, "follower", covers_adding).map(Arc::new));
+    }
+
+    pub fn is_healing_enabled(&self) -> bool {
+        self.is_healing_enabled.load(Relaxed)
+    }
+
+    /// Whether these records may add the first replica to this broker, or complete the last one.
+    pub(super) fn depends_on(&self, records: &[Record], me: BrokerId) -> bool {
+        let adds =
+            |it: &Record| matches!(it, Record::Partition(it) if it.adding_replicas.contains(&me));
+        self.is_healing_enabled() && (self.follower.is_set() || records.iter().any(adds))
     }
 }
 
 impl Scope {
-    fn of(settings: &Settings, image: &ClusterImage, side: &str) -> Option<Self> {
-        let rate = settings.i64(&format!("{side}.replication.throttled.rate"));
-        if rate == i64::MAX {
-            return None;
-        }
+    fn of(
+        settings: &Settings,
+        image: &ClusterImage,
+        side: &str,
+        covers_adding: bool,
+    ) -> Option<Self> {
+        let rate = match settings.i64(&format!("{side}.replication.throttled.rate")) {
+            i64::MAX if covers_adding => settings.i64("janus.healing.throttled.rate"),
+            i64::MAX => return None,
+            rate => rate,
+        };
         let key = format!("{side}.replication.throttled.replicas");
         let topics = image.configs.iter().filter_map(|(resource, values)| {
             let ConfigResource::Topic(topic) = resource else { return None };
             Some((topic.clone(), listed_partitions(values.get(&key)?, settings.node_id())))
         });
-        Some(Self { limit: Limit::new(rate as f64, BURST), topics: topics.collect() })
+        Some(Self {
+            limit: Limit::new(rate as f64, BURST),
+            topics: topics.collect(),
+            covers_adding,
+        })
     }
 }
 
@@ -86,8 +116,12 @@ impl ReplicationThrottle {
     pub fn applies(&self, image: &ClusterImage, id: &TopicPartition, follower: BrokerId) -> bool {
         let scope = self.scope.load();
         let listed = scope.as_ref().and_then(|it| it.topics.get(&id.topic));
-        listed.is_some_and(|it| it.as_ref().is_none_or(|it| it.contains(&id.partition)))
-            && image.partitions.get(id).is_some_and(|it| !it.isr.contains(&follower))
+        let is_listed =
+            listed.is_some_and(|it| it.as_ref().is_none_or(|it| it.contains(&id.partition)));
+        (is_listed || scope.as_ref().is_some_and(|it| it.covers_adding))
+            && image.partitions.get(id).is_some_and(|it| {
+                !it.isr.contains(&follower) && (is_listed || it.adding_replicas.contains(&follower))
+            })
     }
 
     /// How many bytes may be read now, or how long to wait.
@@ -145,7 +179,7 @@ impl ThrottleQueue {
 
 #[cfg(test)]
 mod tests {
-    use metadata::{Config, Partition, Record, contract};
+    use metadata::{Config, Partition, contract};
 
     use super::*;
 
@@ -178,6 +212,27 @@ mod tests {
         assert_eq!(throttled("1000", "0:2, 1:1", 3), [false, true]);
         assert_eq!(throttled("1000", "", 3), [false, false]);
         assert_eq!(throttled("9223372036854775807", "*", 3), [false, false]);
+    }
+
+    #[test]
+    fn healing_throttles_a_replica_while_it_is_being_added() {
+        let text = "node.id=3\njanus.healing.enable=true\njanus.healing.throttled.rate=1000";
+        let settings = Settings::from_text(text, "test", &[]).unwrap();
+        let (throttles, mut image) = configured("1000", "");
+        throttles.configure(&settings, &image);
+        let id = |index| TopicPartition::new("orders", index);
+        for (adding, allowance) in [(vec![3], 100), (vec![], usize::MAX)] {
+            let expected = [!adding.is_empty(), false];
+            let records = [Record::from(Partition {
+                adding_replicas: adding.into(),
+                ..(*image.partitions[&id(0)]).clone()
+            })];
+            image.apply(&records[0]);
+            assert!(throttles.depends_on(&records, 3));
+            throttles.configure(&settings, &image);
+            assert_eq!([0, 1].map(|it| throttles.follower.applies(&image, &id(it), 3)), expected);
+            assert_eq!(throttles.follower.allowance(), Ok(allowance));
+        }
     }
 
     #[test]

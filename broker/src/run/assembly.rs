@@ -99,6 +99,7 @@ pub(super) fn assemble(
             registration,
             registration_timeout_ms: settings.i64("initial.broker.registration.timeout.ms"),
             offers: Default::default(),
+            usage_requests: Default::default(),
         },
         Controllers::new(controllers(&settings), settings.peer_addresses()),
         lease_addresses,

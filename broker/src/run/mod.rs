@@ -10,6 +10,7 @@ mod ports;
 mod ready;
 mod reporter;
 mod storage;
+mod usage;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -82,6 +83,7 @@ pub async fn run(
         assembly.checkpoint.clone(),
         session.options.offers.subscribe(),
     ));
+    tokio::spawn(usage::report(broker.clone(), session.options.clone()));
     tokio::spawn(reporter::report_log_ends(broker.clone(), assembly.checkpoint.clone()));
     // Heartbeats and leases get their own thread, so they continue while others wait for a disk.
     let membership = DedicatedThread::new("membership")

@@ -20,6 +20,8 @@ pub struct Status {
     pub unchecked: Vec<Unchecked>,
     /// Why servers reject the metadata store, and what to do. Also listed in `problems`.
     pub store_problem: Option<String>,
+    /// What healing does, or why it waits. `None` if it is off, or if no controller is active.
+    pub healing: Option<String>,
     /// 22 characters, as Kafka writes a UUID.
     pub cluster_id: String,
     /// `None` if the cluster is not Janus, or we are not authorized to query its controllers.

@@ -75,6 +75,7 @@ pub struct QuorumView {
     pub controllers: BTreeMap<i32, ControllerView>,
     /// Why servers reject the metadata store.
     pub store_problem: Option<String>,
+    pub healing: Option<String>,
 }
 
 /// A member of the quorum.
@@ -305,6 +306,7 @@ impl QuorumView {
             committed_offset: Some(reply.committed_offset),
             controllers: members.collect(),
             store_problem: reply.store_problem(),
+            healing: Some(reply.healing.clone()).filter(|it| !it.is_empty()),
         }
     }
 
@@ -328,6 +330,11 @@ impl QuorumView {
         let silent = silent(&heard_ms.collect::<Vec<_>>());
         Some(Self {
             store_problem: problem.map(str::to_owned),
+            healing: response
+                .error_message
+                .as_deref()
+                .filter(|it| it.starts_with(metadata::healing::Status::PREFIX))
+                .map(str::to_owned),
             active: Some(partition.leader_id).filter(|id| *id >= 0),
             epoch: partition.leader_epoch.max(0) as u64,
             committed_offset: u64::try_from(partition.high_watermark).ok(),

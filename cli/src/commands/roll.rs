@@ -4,8 +4,9 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use client::WaitPolicy;
+use client::{Change, Resource, WaitPolicy};
 use cluster::{BrokerState, ControllerRole, Probe, Role, ServerId, Status, wait_until_in_sync};
+use metadata::healing;
 use serde::Serialize;
 use serde_json::json;
 
@@ -53,7 +54,11 @@ impl Roll {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         self.check_command(common)?;
         let (output, mut probe) = (common.output(), probe(common)?);
-        let mut steps = self.plan(&probe.status().await?)?;
+        let status = probe.status().await?;
+        let mut steps = self.plan(&status)?;
+        // Maintenance that an operator has declared is theirs to end.
+        let pauses_healing =
+            status.healing.is_some_and(|it| it != healing::Status::Maintenance.to_string());
         let progress = output.progress("checking the cluster");
         let wait_policy = common.wait_policy(&progress);
         // Fail before the first restart, not halfway.
@@ -66,6 +71,16 @@ impl Roll {
         let mut elected = 0;
         if !self.dry_run {
             let bootstrap = common.bootstrap()?;
+            let configure = async |change| -> Result<()> {
+                if pauses_healing {
+                    let mut client = common.client_of(&bootstrap).await?;
+                    client.alter_configs(&Resource::broker_default(), &[change]).await?;
+                }
+                Ok(())
+            };
+            configure(Change::Set(healing::MAINTENANCE.into(), "true".into()))
+                .await
+                .context("cannot pause healing")?;
             for step in &mut steps {
                 let server = step.server;
                 progress.set_message(format!("restarting {server}"));
@@ -74,6 +89,9 @@ impl Roll {
                 progress.suspend(|| output.note(format!("{server} restarted")));
             }
             wait_until_in_sync(&bootstrap, &wait_policy).await?;
+            configure(Change::Unset(healing::MAINTENANCE.into()))
+                .await
+                .context("cannot resume healing")?;
             let elections =
                 common.client_of(&bootstrap).await?.elect_preferred_leaders(None).await?;
             elections.refused.first().inspect(|it| output.warn(it));

@@ -29,6 +29,16 @@ table! {
     "janus.unclean.recovery.timeout.ms": int = "15000", at_least(0), controller;
     /// Whether a newly elected controller probes brokers that have not reconnected.
     "janus.probe.brokers.on.takeover": boolean = "true", controller;
+    /// Whether the controller moves the replicas of a lost broker to the other brokers.
+    "janus.healing.enable": boolean = "false", both, cluster_wide;
+    /// Time that a broker must be absent before its replicas are moved. It starts again whenever
+    /// another server starts or stops.
+    "janus.healing.delay.ms": long = "1800000", at_least(0), both, cluster_wide;
+    /// Pauses healing. A rolling restart sets it while it runs.
+    "janus.healing.maintenance": boolean = "false", both, cluster_wide;
+    /// Bytes per second at which a broker copies reassigned replicas while healing is enabled, unless
+    /// follower.replication.throttled.rate is set.
+    "janus.healing.throttled.rate": long = "52428800", at_least(1), broker, cluster_wide;
     /// Whether a broker fences itself when it cannot renew its lease before it expires.
     "janus.self.fencing": boolean = "true", broker;
     /// Address of the unauthenticated HTTP listener for /metrics, /events, /healthz and /readyz. If

@@ -25,6 +25,7 @@ use crate::access::AccessOptions;
 use crate::batch::Request;
 use crate::broker_ports::BrokerPorts;
 use crate::features::Bootstrap;
+use crate::healing::Healing;
 use crate::heartbeat::Heartbeats;
 use crate::identity::StoreGuard;
 use crate::metrics::Metrics;
@@ -97,6 +98,7 @@ pub struct Driver {
     /// The brokers that count as alive, based on heartbeats and any store leases.
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub heartbeats: Arc<Heartbeats>,
+    pub healing: Arc<Healing>,
     pub connections: Connections,
     pub publication: Arc<Publication>,
     pub store_guard: Arc<StoreGuard>,

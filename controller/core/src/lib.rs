@@ -26,6 +26,7 @@ pub mod driver;
 mod epoch;
 pub mod features;
 mod handover;
+pub mod healing;
 pub mod heartbeat;
 pub mod identity;
 pub mod liveness;

@@ -19,6 +19,7 @@ use crate::broker_ports::BrokerPorts;
 use crate::driver::{Driver, Options};
 use crate::features::{Bootstrap, Builds};
 use crate::handover::Handover;
+use crate::healing::Healing;
 use crate::heartbeat::Heartbeats;
 use crate::identity::{CheckpointFile, Monitor, StoreGuard, audit};
 use crate::metrics::{Metrics, Observer};
@@ -111,7 +112,7 @@ impl Node {
             heartbeat_interval,
             multiplexer.subscribe_lease_holders(),
         );
-        let heartbeats = Arc::new(heartbeats);
+        let (heartbeats, healing) = (Arc::new(heartbeats), Arc::new(Healing::default()));
         let (connections, publication) = (Connections::default(), Arc::new(Publication::default()));
         let store_guard = Arc::new(StoreGuard::new(publication.clone(), connections.clone()));
         let monitor = Monitor::open(store_guard.clone(), multiplexer.clone(), checkpoint);
@@ -144,6 +145,7 @@ impl Node {
             },
             requests: sender,
             urgent: urgent_sender,
+            healing: healing.clone(),
             leadership: leadership.clone(),
             multiplexer: multiplexer.clone(),
             peers: peers.clone(),
@@ -193,6 +195,7 @@ impl Node {
             urgent,
             live: heartbeats.live(),
             heartbeats: heartbeats.clone(),
+            healing,
             connections,
             publication: publication.clone(),
             store_guard: store_guard.clone(),

@@ -138,6 +138,8 @@ pub(crate) struct Term<'a> {
     probe_absent_at: Option<Instant>,
     balance_at: Option<Instant>,
     leaderless_at: Instant,
+    /// `None` while a step of healing is due.
+    heal_at: Option<Instant>,
     freeze: Freeze,
 }
 
@@ -170,6 +172,7 @@ impl<'a> Term<'a> {
         // Reset the sessions before publishing the image, which lets heartbeats reach this term.
         driver.heartbeats.begin(&committed.image, committed.offset);
         driver.connections.begin();
+        driver.healing.begin();
         driver.ports.track(&committed.image);
         driver.publication.publish(committed.clone(), None);
         let mut term = Self {
@@ -188,6 +191,7 @@ impl<'a> Term<'a> {
             probe_absent_at,
             balance_at,
             leaderless_at,
+            heal_at: None,
             freeze: Freeze::default(),
         };
         term.driver.live.mark_unchanged();
@@ -314,6 +318,7 @@ impl<'a> Term<'a> {
         if self.driver.live.has_changed().unwrap_or(false) {
             self.fence_absent();
         }
+        self.queue_healing();
         self.queue_fences();
         while !self.queue.is_empty() {
             let (started, driver) = (Instant::now(), &*self.driver);
@@ -446,6 +451,18 @@ impl<'a> Term<'a> {
         finished.into_iter().for_each(|request| request.finish(epoch, offset));
     }
 
+    /// The moves precede the queued requests, which could change what they were planned on.
+    fn queue_healing(&mut self) {
+        if self.heal_at.is_none() {
+            self.heal_at = Some(Instant::now() + crate::healing::STEP_INTERVAL);
+            let Driver { healing, options, live, .. } = &*self.driver;
+            let live = live.borrow().clone();
+            for command in healing.step(options.defaults.healing, &self.committed.image, &live) {
+                self.queue.push_front(Request::internal(command).audited("healing".into()));
+            }
+        }
+    }
+
     fn queue_fences(&mut self) {
         for (id, (epoch, cause)) in std::mem::take(&mut self.to_fence) {
             let broker = self.committed.image.brokers.get(&id);
@@ -529,7 +546,7 @@ impl<'a> Term<'a> {
     fn next_deadline(&self) -> Option<Instant> {
         let expiry = self.driver.heartbeats.next_expiry();
         let deadlines = [expiry, self.probe_absent_at, self.balance_at, Some(self.leaderless_at)];
-        let deadlines = deadlines.into_iter().chain([self.freeze.deadline()]);
+        let deadlines = deadlines.into_iter().chain([self.freeze.deadline(), self.heal_at]);
         deadlines.flatten().min()
     }
 
@@ -539,6 +556,7 @@ impl<'a> Term<'a> {
         if due(self.driver.heartbeats.next_expiry()) {
             self.driver.heartbeats.expire();
         }
+        self.heal_at.take_if(|at| *at <= now);
         if due(self.probe_absent_at) {
             self.probe_absent_at = None;
             self.probe_where(|streams| streams.is_none());

@@ -55,7 +55,7 @@ pub(super) fn place(
 
 /// Whether a broker must get no new replicas. Only `cordoned.log.dirs=*` counts, because the
 /// controller does not know the paths of the broker's log directories.
-fn is_cordoned(image: &ClusterImage, broker: BrokerId) -> bool {
+pub(crate) fn is_cordoned(image: &ClusterImage, broker: BrokerId) -> bool {
     let config = image.configs.get(&ConfigResource::Broker(broker));
     config.and_then(|it| it.get(CORDONED_LOG_DIRS)).is_some_and(|it| it == "*")
 }

@@ -20,6 +20,7 @@ pub struct Defaults {
     pub elr_enabled: bool,
     /// Zero disables [`crate::unclean_recovery`].
     pub unclean_recovery_timeout: Duration,
+    pub healing: crate::healing::Options,
 }
 
 impl Defaults {
@@ -32,6 +33,7 @@ impl Defaults {
             min_insync_replicas: settings.i32(MIN_INSYNC_REPLICAS),
             unclean_leader_election: settings.bool(UNCLEAN_LEADER_ELECTION),
             elr_enabled: true,
+            healing: crate::healing::Options::new(settings),
             unclean_recovery_timeout: Duration::from_millis(
                 settings.i32("janus.unclean.recovery.timeout.ms").unsigned_abs().into(),
             ),

@@ -60,12 +60,12 @@ class Cluster:
         self.data = Path("data").absolute()
         self.bootstrap = ""
 
-    def run(self, words: str) -> subprocess.CompletedProcess[str]:
+    def run(self, words: str, *more: str) -> subprocess.CompletedProcess[str]:
         command = [f"{os.environ['JANUS_BIN_DIR']}/janus", "--data", self.data, f"--timeout={TIMEOUT}", "-o", "json"]
-        return subprocess.run([*command, *words.split()], capture_output=True, text=True, timeout=3 * TIMEOUT)
+        return subprocess.run([*command, *words.split(), *more], capture_output=True, text=True, timeout=3 * TIMEOUT)
 
-    def janus(self, words: str) -> str:
-        result = self.run(words)
+    def janus(self, words: str, *more: str) -> str:
+        result = self.run(words, *more)
         assert result.returncode == 0, f"janus {words}: {result.stdout}{result.stderr}"
         return result.stdout
 

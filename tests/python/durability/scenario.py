@@ -7,6 +7,7 @@ import tempfile
 import time
 
 import elections
+import healing
 import logs
 import producers
 from cluster import Cluster
@@ -23,6 +24,7 @@ SCENARIOS = {
         elections.eligible_replica_without_log,
         elections.second_disk_loss,
         elections.last_known_elr,
+        healing.lost_broker,
         producers.rejected_first_batch,
         producers.throttled_first_batch,
     )

@@ -80,3 +80,9 @@ fn soak_no_batch_overtakes_the_rejected_first_batch_of_its_producer() {
 fn soak_a_throttled_librdkafka_producer_does_not_lose_its_first_batch() {
     run("throttled_first_batch");
 }
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_lost_broker_is_replaced_without_a_command() {
+    run("lost_broker");
+}

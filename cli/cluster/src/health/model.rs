@@ -45,6 +45,7 @@ pub(super) fn assess(seen: &Observation) -> Status {
         bootstrap: bootstrap.join(","),
         controller: controllers.active,
         quorum: controllers.quorum,
+        healing: controllers.healing.clone(),
         brokers,
         controllers: controllers.all.clone(),
         zookeeper: ensemble(seen, has_controller),

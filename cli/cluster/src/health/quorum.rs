@@ -19,6 +19,7 @@ pub(super) struct Controllers {
     pub reply: Option<DescribeQuorumReply>,
     pub active: Option<ActiveController>,
     pub quorum: Option<QuorumStatus>,
+    pub healing: Option<String>,
     pub all: Vec<ControllerStatus>,
     /// The IDs that count for a majority, including those whose disk is lost.
     pub seats: BTreeSet<i32>,
@@ -72,6 +73,7 @@ impl Controllers {
                 .as_ref()
                 .map(|it| QuorumStatus { epoch: it.epoch, committed_offset: it.committed_offset }),
             reply: direct.view,
+            healing: view.as_ref().and_then(|it| it.healing.clone()),
             all: Vec::new(),
             seats: members.filter(|(_, it)| it.voter).map(|(id, _)| *id).collect(),
             are_reachable,

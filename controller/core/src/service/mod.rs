@@ -36,6 +36,7 @@ use crate::access::AccessControl;
 use crate::batch::{Request as Queued, RequestResult};
 use crate::epoch;
 use crate::features::{self, Builds};
+use crate::healing::Healing;
 use crate::heartbeat::Heartbeats;
 use crate::identity::StoreGuard;
 use crate::liveness::{Beat, HeartbeatAction};
@@ -60,6 +61,7 @@ pub struct ControllerService {
     pub(crate) peers: Peers,
     pub publication: Arc<Publication>,
     pub heartbeats: Arc<Heartbeats>,
+    pub healing: Arc<Healing>,
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub connections: Connections,
     pub(crate) builds: Builds,
@@ -276,6 +278,7 @@ impl grpc::controller_server::Controller for ControllerService {
         let mut reply = DescribeQuorumReply {
             build: Some(features::to_wire(&self.builds.own)),
             bootstrap_level: self.builds.bootstrap_level.into(),
+            healing: described.as_ref().map(|_| self.healing.describe()).unwrap_or_default(),
             features: described.map(|it| self.builds.describe(&it.image)),
             cluster_id: self.cluster_id.to_string(),
             mode: mode.map_or_else(|| "memory".into(), |it| it.to_string()),
@@ -418,6 +421,17 @@ impl grpc::controller_server::Controller for ControllerService {
         Ok(Response::new(OfferMetadataReply {}))
     }
 
+    async fn report_usage(
+        &self,
+        request: Request<grpc::UsageReport>,
+    ) -> Result<Response<grpc::ReportUsageReply>, Status> {
+        self.access.require_role(&request, "ReportUsage", &[Role::Broker])?;
+        check_peer(&request, request.get_ref().broker_id)?;
+        self.check_cluster(&request.get_ref().cluster_id)?;
+        self.healing.report(request.into_inner());
+        Ok(Response::new(grpc::ReportUsageReply {}))
+    }
+
     async fn offer_metadata(
         &self,
         request: Request<Streaming<MetadataCopy>>,
@@ -521,6 +535,7 @@ impl ControllerService {
             caught_up: self.heartbeats.is_caught_up(id),
             fenced: broker.is_none_or(|broker| broker.fenced),
             may_shutdown,
+            usage_request: self.healing.request_for(id),
             collection: self.collection.id(),
             epoch: Some(epoch::to_wire(published.epoch)),
             offset: published.offset,

@@ -57,6 +57,7 @@ fn start(
         publication: publication.clone(),
         store_guard: Arc::new(StoreGuard::new(publication.clone(), Connections::default())),
         ports: Arc::default(),
+        healing: Arc::default(),
         metrics: Arc::default(),
         switch: Arc::default(),
     };

@@ -19,6 +19,7 @@ use metadata::{
 use tokio::sync::watch;
 use tonic::service::Routes;
 
+use super::healing::HealingCheck;
 use super::levels::Levels;
 use super::succession::{Commit, StoreName, Succession};
 use crate::judge::now;
@@ -52,6 +53,7 @@ struct Known {
     /// When the cluster has changed its mode last.
     switched_at: Time,
     levels: Levels,
+    healing: Option<HealingCheck>,
     deleted_topics: BTreeSet<Uuid>,
     /// Topics that a serving store has lacked although they were not deleted.
     forgotten_topics: BTreeMap<Uuid, Arc<str>>,
@@ -76,6 +78,10 @@ pub struct Leaver {
 }
 
 impl Metadata {
+    pub fn new(healing: Option<HealingCheck>) -> Self {
+        Self(Arc::new(Mutex::new(Known { healing, ..Known::default() })))
+    }
+
     /// Wraps a store that a controller has opened, so that it reports everything that it loads and commits.
     pub fn watch(&self, name: StoreName, quorum: Arc<dyn Quorum>) -> Arc<dyn Quorum> {
         let number = {
@@ -202,6 +208,7 @@ impl Metadata {
 impl Known {
     fn apply(&mut self, records: &[Record]) {
         let before = self.image.clone();
+        self.healing.iter_mut().for_each(|it| it.observe(&before));
         let mut changed = Vec::new();
         for record in records {
             if let Record::Partition(after) = record {
@@ -215,6 +222,9 @@ impl Known {
         for (before, after) in changed {
             self.note_since(after);
             let Some(before) = before else { continue };
+            if let Some(Err(what)) = self.healing.as_ref().map(|it| it.check(&before, after)) {
+                self.object(what);
+            }
             // An unclean election replaces the whole ISR.
             if after.recovering
                 || before.replicas != after.replicas

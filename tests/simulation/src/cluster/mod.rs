@@ -5,6 +5,7 @@
 
 mod controller;
 mod disks;
+mod healing;
 mod levels;
 mod memory;
 mod metadata;
@@ -193,7 +194,7 @@ impl Cluster {
             two_log_directories: history.has_two_directories(),
             world,
             layout,
-            metadata: Metadata::default(),
+            metadata: Metadata::new(healing::HealingCheck::of(history)),
             control_plane,
             switches,
             has_racks: history.has_follower_reads(),

@@ -92,7 +92,8 @@ impl Faults {
         let checkpoint_interval = interval_ms.unwrap_or(5_000) * MILLISECOND;
         let mut steps = history.clients.iter().flat_map(|it| &it.steps);
         Self {
-            has_reassignments: steps.any(|it| matches!(it.operation, Operation::Move { .. })),
+            has_reassignments: history.setting(metadata::healing::ENABLE).is_some()
+                || steps.any(|it| matches!(it.operation, Operation::Move { .. })),
             checkpoint_interval,
             coming: coming.into(),
             old_level: history.level,

@@ -21,6 +21,10 @@ pub enum Family {
     Unclean,
     /// Batches are corrupted on several running replicas.
     Corruption,
+    /// The power fails at an arbitrary disk call of a roll, a compaction or a move.
+    CrashPoint,
+    /// Brokers stay away for about as long as the controller waits before it replaces them.
+    Healing,
 }
 
 impl Family {
@@ -33,6 +37,8 @@ impl Family {
         Self::Overlap,
         Self::Unclean,
         Self::Corruption,
+        Self::CrashPoint,
+        Self::Healing,
     ];
 
     /// The mutants that its seeds must detect.
@@ -50,6 +56,8 @@ impl Family {
             Self::Overlap => &[Mutant::ForgetLastKnownElr],
             Self::Unclean => &[Mutant::TruncateCommitted],
             Self::Corruption => &[Mutant::TruncateCorrupt],
+            Self::CrashPoint => &[Mutant::SwapBeforeSync],
+            Self::Healing => &[Mutant::HealWithoutDelay],
         }
     }
 
@@ -67,6 +75,8 @@ impl Family {
             Self::Overlap => &["kill+power-cut", "kill+power-cut-during"],
             Self::Unclean => &["unclean-election"],
             Self::Corruption => &["repair-in-place", "repair-by-rewrite"],
+            Self::CrashPoint => &["interrupted-swap", "interrupted-move"],
+            Self::Healing => &["healed"],
         }
     }
 }

@@ -37,6 +37,8 @@ enum Kind {
     Alternation,
     /// After an alternation, the partition moves away from the failed replicas, and later back.
     Stray,
+    /// A broker is down for longer than the healing delay.
+    Absence,
 }
 
 /// The kinds that can lose data are more likely.
@@ -114,6 +116,14 @@ impl Focus {
             }
             Family::Unclean => Self { kinds: &[Kind::Alternation], brokers: &[4], ..replicated },
             Family::Corruption => Self { kinds: &[Kind::Corrupt], ..replicated },
+            Family::CrashPoint => {
+                Self { kinds: &[Kind::PowerCutDuring; 3], compacted: Some(true), ..small }
+            }
+            Family::Healing => Self {
+                kinds: &[Kind::Absence, Kind::Absence, Kind::Controller],
+                brokers: &[4, 4, 5],
+                ..replicated
+            },
         }
     }
 }
@@ -181,6 +191,11 @@ impl Generator<'_> {
         }
         if draw.one_in(4) {
             history.set("replica.fetch.max.bytes", draw.between(300, 3_000));
+        }
+        if self.family == Some(Family::Healing) {
+            history.set("janus.healing.enable", true);
+            history.set("janus.healing.delay.ms", draw.between(200, 3_000));
+            history.set("janus.healing.throttled.rate", *draw.one_of(&[20_000, 1_000_000]));
         }
     }
 
@@ -261,7 +276,7 @@ impl Generator<'_> {
             let is_compacted =
                 self.history.topic(&of.topic).and_then(|it| it.setting("cleanup.policy"));
             let operation = match *self.draw.one_of(&kinds) {
-                0 => {
+                0 if self.family != Some(Family::Healing) => {
                     let count = self.draw.between(1, 4) as usize;
                     Operation::Move { of, to: self.some_brokers(count) }
                 }
@@ -318,6 +333,10 @@ impl Generator<'_> {
             Kind::Alternation | Kind::Stray => {
                 return self.add_alternation(of, replica, at_ms, lasts_ms, kind == Kind::Stray);
             }
+            Kind::Absence => {
+                lasts_ms += draw.between(3_000, 7_000);
+                draw.one_of(&[Trouble::Kill, Trouble::Kill, Trouble::PowerCut, Trouble::Freeze])(on)
+            }
             Kind::Terminate => Trouble::Terminate(on),
             Kind::PowerCut => Trouble::PowerCut(on),
             // The sealed segment is synced a few changes after the roll.
@@ -326,6 +345,13 @@ impl Generator<'_> {
                 changes: draw.below(4) as u32,
                 on,
             },
+            Kind::PowerCutDuring if self.family == Some(Family::CrashPoint) && draw.one_in(2) => {
+                Trouble::PowerCutDuring {
+                    activity: Activity::Compaction,
+                    changes: draw.below(40) as u32,
+                    on,
+                }
+            }
             Kind::PowerCutDuring => {
                 let (activity, changes_max) = *draw.one_of(&[
                     (Activity::Roll, 10),

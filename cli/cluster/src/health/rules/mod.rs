@@ -15,6 +15,7 @@ use crate::view::PartitionView;
 mod addresses;
 mod brokers;
 mod coordination;
+mod healing;
 
 /// How many names a sentence lists.
 const NAMES_MAX: usize = 3;
@@ -38,6 +39,7 @@ pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &Contr
         rules.advertised_addresses();
         rules.rejected_brokers();
         rules.brokers();
+        rules.healing();
         rules.disks();
         rules.partitions();
         rules.blocked_elections();

@@ -1,0 +1,17 @@
+//! The notice that says what healing does, or why it waits.
+
+use metadata::healing::{MAINTENANCE, Status};
+
+use super::Rules;
+use crate::health::{Health, Subject};
+
+impl Rules<'_> {
+    pub(super) fn healing(&mut self) {
+        let status = self.status.healing.as_ref();
+        let Some(status) = status.filter(|it| **it != Status::Idle.to_string()) else { return };
+        let reason = self.add(Health::Healthy, Subject::Brokers, status);
+        if *status == Status::Maintenance.to_string() {
+            reason.advice(format!("`janus config unset broker default {MAINTENANCE}` resumes it"));
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Decides when the replicas of a lost broker move, and where to.
+//!
+//! The moves are ordinary reassignments, so they outlive the controller that started them, and remove
+//! a replica only once its replacement is in sync. A [`Healer`] has no other state worth keeping: that
+//! of a new controller waits for the whole delay again.
+
+mod moves;
+mod status;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mutants::Mutant;
+use uuid::Uuid;
+
+pub use self::status::{Obstacle, Status};
+use crate::{BrokerId, ClusterImage, Command, ConfigResource};
+
+pub const ENABLE: &str = "janus.healing.enable";
+pub const MAINTENANCE: &str = "janus.healing.maintenance";
+const DELAY: &str = "janus.healing.delay.ms";
+/// How long a plan may rely on a report of disk usage.
+const USAGE_AGE_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Options {
+    pub is_enabled: bool,
+    pub is_in_maintenance: bool,
+    pub delay: Duration,
+}
+
+impl Options {
+    pub fn new(settings: &config::Settings) -> Self {
+        Self {
+            is_enabled: settings.bool(ENABLE),
+            is_in_maintenance: settings.bool(MAINTENANCE),
+            delay: Duration::from_millis(settings.i64(DELAY).unsigned_abs()),
+        }
+    }
+
+    fn with_dynamic(self, image: &ClusterImage) -> Self {
+        let value = |key: &str| image.configs.get(&ConfigResource::BrokerDefault)?.get(key);
+        let flag = |key| value(key).map(|it| it.eq_ignore_ascii_case("true"));
+        Self {
+            is_enabled: flag(ENABLE).unwrap_or(self.is_enabled),
+            is_in_maintenance: flag(MAINTENANCE).unwrap_or(self.is_in_maintenance),
+            delay: value(DELAY)
+                .and_then(|it| it.parse().ok())
+                .map_or(self.delay, Duration::from_millis),
+        }
+    }
+}
+
+/// What the controller asks all brokers before it plans.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UsageRequest {
+    pub lost: BrokerId,
+    /// When the request was made. This also identifies it.
+    pub at: Duration,
+}
+
+/// A broker's response to a [`UsageRequest`].
+#[derive(Clone, Debug, Default)]
+pub struct Usage {
+    /// What new replicas may take, whichever log directory they get. `None` if it is full.
+    pub spare_bytes: Option<u64>,
+    /// The sizes of the partitions that it shares with the lost broker, by topic id and index.
+    pub sizes: BTreeMap<(Uuid, i32), u64>,
+}
+
+/// The state of healing during one controller epoch.
+#[derive(Debug, Default)]
+pub struct Healer {
+    /// The image and the absent brokers at the last step.
+    seen: (ClusterImage, Vec<BrokerId>),
+    /// When a server last started, stopped or vanished, or when a pause ended.
+    quiet_since: Duration,
+    request: Option<UsageRequest>,
+    usage: BTreeMap<BrokerId, Usage>,
+    status: Status,
+}
+
+impl Healer {
+    pub fn status(&self) -> &Status {
+        &self.status
+    }
+
+    /// The request to which this broker has yet to respond.
+    pub fn request_for(&self, broker: BrokerId) -> Option<UsageRequest> {
+        self.request.filter(|_| !self.usage.contains_key(&broker))
+    }
+
+    pub fn report(&mut self, broker: BrokerId, request: UsageRequest, usage: Usage) {
+        if self.request == Some(request) && self.seen.0.is_active(broker) {
+            self.usage.insert(broker, usage);
+        }
+    }
+
+    /// Returns the reassignments to start. They must be decided on `image`. `live` are the brokers that
+    /// send heartbeats, and `now` is a monotonic time.
+    pub fn step(
+        &mut self,
+        options: Options,
+        image: &ClusterImage,
+        live: &BTreeSet<BrokerId>,
+        now: Duration,
+    ) -> Vec<Command> {
+        let options = options.with_dynamic(image);
+        if !options.is_enabled {
+            *self = Self::default();
+            return Vec::new();
+        }
+        let lost = match self.due(options, image, live, now) {
+            Ok(lost) => lost,
+            Err(status) => {
+                (self.status, self.request, self.usage) = (status, None, BTreeMap::new());
+                return Vec::new();
+            }
+        };
+        if self.request.is_none_or(|it| now - it.at > USAGE_AGE_MAX) {
+            self.usage.clear();
+            if self.request.replace(UsageRequest { lost, at: now }).is_some() {
+                // The previous obstacle holds until the brokers have responded.
+                return Vec::new();
+            }
+        }
+        match moves::plan(image, lost, &self.usage) {
+            Ok(commands) => {
+                (self.status, self.request) =
+                    (Status::Moving { lost, partitions: commands.len() }, None);
+                commands
+            }
+            Err(obstacle) => {
+                self.status = Status::Waiting { lost, obstacle };
+                Vec::new()
+            }
+        }
+    }
+
+    /// The broker whose replicas are to move now.
+    fn due(
+        &mut self,
+        options: Options,
+        image: &ClusterImage,
+        live: &BTreeSet<BrokerId>,
+        now: Duration,
+    ) -> Result<BrokerId, Status> {
+        // A fenced broker that sends heartbeats is starting, or has a full disk.
+        let is_absent =
+            |id: &BrokerId| !live.contains(id) && image.brokers.get(id).is_none_or(|it| it.fenced);
+        let absent: Vec<BrokerId> = image.by_broker.keys().copied().filter(is_absent).collect();
+        let (before, were_absent) =
+            std::mem::replace(&mut self.seen, (image.clone(), absent.clone()));
+        // Compare pointers, because a broker may have returned and vanished again between two steps.
+        let is_quiet = absent == were_absent
+            && before.brokers.ptr_eq(&image.brokers)
+            && before.controllers == image.controllers;
+        if !is_quiet || options.is_in_maintenance {
+            self.quiet_since = now;
+        }
+        let lost = match absent[..] {
+            _ if options.is_in_maintenance => return Err(Status::Maintenance),
+            [] => return Err(Status::Idle),
+            [lost] => lost,
+            _ => return Err(Status::SeveralAbsent(absent)),
+        };
+        let partitions =
+            image.partitions_on(lost).filter(|it| it.removing_replicas.contains(&lost)).count();
+        if partitions > 0 {
+            return Err(Status::Moving { lost, partitions });
+        }
+        if let Some(obstacle) = disturbance(image, lost) {
+            self.quiet_since = now;
+            return Err(Status::Waiting { lost, obstacle });
+        }
+        let remaining = options.delay.saturating_sub(now - self.quiet_since);
+        if !remaining.is_zero() && !mutants::active(Mutant::HealWithoutDelay) {
+            return Err(Status::Waiting { lost, obstacle: Obstacle::Delay(remaining) });
+        }
+        Ok(lost)
+    }
+}
+
+/// A sign that more is going on than the loss of one broker.
+fn disturbance(image: &ClusterImage, lost: BrokerId) -> Option<Obstacle> {
+    if image.mode.as_ref().is_some_and(|it| it.next.is_some()) {
+        return Some(Obstacle::Switch);
+    }
+    if image.awaiting_log_ends().next().is_some() {
+        return Some(Obstacle::Recovery);
+    }
+    if let Some(other) = image.by_broker.keys().find(|id| **id != lost && !image.is_active(**id)) {
+        return Some(Obstacle::Inactive(*other));
+    }
+    let rack = image.brokers.get(&lost)?.rack.as_ref()?;
+    let mut members = image.brokers.values().filter(|it| it.rack.as_ref() == Some(rack));
+    members.all(|it| !image.is_active(it.id)).then(|| Obstacle::RackDown(rack.clone()))
+}

@@ -1,0 +1,83 @@
+"""Six brokers in three racks replace a lost broker without a command, and move nothing otherwise."""
+
+import json
+import shutil
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from cluster import Cluster, eventually, send, within
+
+DELAY = 5
+# Brokers with the same remainder share a rack.
+RACKS = 3
+TOPICS = {"a": [1, 2, 3], "b": [5, 6, 1], "c": [4, 5, 6], "d": [3, 1, 5]}
+
+
+def healing(cluster: Cluster) -> str:
+    return json.loads(cluster.run("status").stdout)["healing"] or ""
+
+
+def assignments(cluster: Cluster) -> dict[str, list[int]]:
+    return {topic: cluster.partition(topic).get("replicas", []) for topic in TOPICS}
+
+
+def write_until(cluster: Cluster, stop: threading.Event) -> list[str]:
+    producer, keys = cluster.producer(), []
+    while not stop.is_set():
+        keys.append(f"key-{len(keys)}")
+        for topic in TOPICS:
+            send(producer, topic, keys[-1:])
+        time.sleep(0.1)
+    return keys
+
+
+def disturb(cluster: Cluster) -> None:
+    # Broker 1 stays away for longer than the delay.
+    script = cluster.data.with_name("restart")
+    janus = f'"$JANUS_BIN_DIR/janus" --data {cluster.data}'
+    script.write_text(
+        f"#!/bin/sh -e\n{janus} stop broker $1\n[ $1 != 1 ] || sleep {3 * DELAY}\n{janus} start broker $1\n"
+    )
+    script.chmod(0o755)
+    cluster.janus("roll --only brokers --restart-command", f"{script} {{id}}")
+    for mode in sorted(["raft", "zookeeper"], key=lambda it: it == cluster.mode):
+        cluster.janus(f"mode switch --to {mode}")
+
+    cluster.janus("kill broker 1")
+    cluster.janus("kill broker 4")
+    eventually("healing waits", lambda: healing(cluster) == "healing waits: 2 brokers are absent at once")
+    assert not within(2 * DELAY, lambda: "moving" in healing(cluster))
+    cluster.janus("start all")
+    for topic, replicas in TOPICS.items():
+        cluster.wait_for_isr(topic, replicas)
+    assert assignments(cluster) == TOPICS
+
+
+def lost_broker(cluster: Cluster) -> None:
+    cluster.up(6, f"janus.healing.delay.ms={DELAY * 1000}", "janus.healing.throttled.rate=2000000")
+    for broker in range(1, 7):
+        with cluster.config(broker).open("a") as file:
+            file.write(f"broker.rack=rack-{broker % RACKS}\n")
+    cluster.janus("restart all")
+    for topic, replicas in TOPICS.items():
+        cluster.create(topic, replicas, "min.insync.replicas=2")
+    cluster.janus("config set broker default janus.healing.enable=true")
+    eventually("healing is on", lambda: healing(cluster) == "healing is on")
+
+    stop = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        written = pool.submit(write_until, cluster, stop)
+        try:
+            disturb(cluster)
+            cluster.janus("kill broker 1")
+            shutil.rmtree(cluster.log_dir(1))
+            eventually("the replicas move", lambda: "of broker 1 is moving" in healing(cluster))
+            cluster.janus("kill controller 101")
+            cluster.janus("start controller 101")
+            eventually("they have moved", lambda: all(it and 1 not in it for it in assignments(cluster).values()))
+        finally:
+            stop.set()
+    for topic, replicas in assignments(cluster).items():
+        assert sorted(it % RACKS for it in replicas) == list(range(RACKS)), f"{topic} is on {replicas}"
+        cluster.assert_replicas(topic, replicas, written.result())
