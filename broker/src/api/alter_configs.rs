@@ -192,6 +192,10 @@ fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<Alter
         ResourceType::Group if change.name.is_empty() => {
             return Err(ApiError::invalid_request("Default group resources are not allowed."));
         }
+        // A broker that is down cannot receive the request that cordons it.
+        ResourceType::Broker if !options.replace && is_cordon(change) => {
+            resource(change.kind, &change.name, change.name.parse().unwrap_or(me))?
+        }
         _ => resource(change.kind, &change.name, me)?,
     };
     let operations = change.operations.iter().map(|(key, operation, value)| {
@@ -213,6 +217,13 @@ fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<Alter
         operations: operations.collect::<Result<_, _>>()?,
         validate_only: options.validate_only,
     })
+}
+
+/// Whether a change only cordons or uncordons a whole broker, which that broker need not validate.
+fn is_cordon(change: &Change) -> bool {
+    let [(key, operation, value)] = &change.operations[..] else { return false };
+    &**key == "cordoned.log.dirs"
+        && matches!((*operation, value.as_deref()), (SET, Some("*")) | (DELETE, _))
 }
 
 #[cfg(test)]
@@ -250,6 +261,21 @@ mod tests {
                 ConfigOperation::Subtract("y".into()),
             ]
         );
+    }
+
+    #[test]
+    fn only_a_cordon_is_accepted_for_another_broker() {
+        for (operation, is_accepted) in [
+            (("cordoned.log.dirs", SET, Some("*")), true),
+            (("cordoned.log.dirs", DELETE, None), true),
+            (("cordoned.log.dirs", SET, Some("/data")), false),
+            (("listeners", DELETE, None), false),
+        ] {
+            let other = Change { kind: 4, name: "2".into(), ..change(&[operation]) };
+            let resource = command(&other, OPTIONS, 1).ok().map(|it| it.resource);
+            assert_eq!(resource, is_accepted.then_some(ConfigResource::Broker(2)));
+            assert!(command(&other, AlterOptions { replace: true, ..OPTIONS }, 1).is_err());
+        }
     }
 
     #[test]

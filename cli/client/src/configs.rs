@@ -42,6 +42,23 @@ impl Resource {
     pub fn group(name: &str) -> Self {
         Self { kind: 32, name: name.to_owned(), broker: None }
     }
+
+    /// The same resource, for a request that any broker may receive.
+    pub(crate) fn through_any_broker(self) -> Self {
+        Self { broker: None, ..self }
+    }
+
+    pub(crate) fn describe_request(&self) -> DescribeConfigsRequest {
+        DescribeConfigsRequest {
+            resources: vec![DescribeConfigsResource {
+                resource_type: self.kind,
+                resource_name: self.name.as_str().into(),
+                configuration_keys: None,
+            }],
+            include_synonyms: true,
+            ..Default::default()
+        }
+    }
 }
 
 impl std::fmt::Display for Resource {
@@ -76,15 +93,7 @@ impl Client {
         &mut self,
         resource: &Resource,
     ) -> Result<Vec<DescribeConfigsResourceResult>> {
-        let request = DescribeConfigsRequest {
-            resources: vec![DescribeConfigsResource {
-                resource_type: resource.kind,
-                resource_name: resource.name.as_str().into(),
-                configuration_keys: None,
-            }],
-            include_synonyms: true,
-            ..Default::default()
-        };
+        let request = resource.describe_request();
         let response = match resource.broker {
             Some(id) => self.call_broker(id, &request).await?,
             None => self.call(&request).await?,

@@ -1,7 +1,7 @@
 //! Waits for replicas to catch up. Growth of their logs counts as progress.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
@@ -9,8 +9,10 @@ use crate::wait::{Wait, WaitPolicy};
 use crate::words::plural;
 use crate::{Client, PartitionName};
 
-/// The interval between size checks, each of which lists all replicas of the lagging brokers.
+/// How long after the last progress the sizes are checked. A check lists all replicas of the lagging brokers.
 const SIZES_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a check that found no progress.
+const SIZES_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The brokers that are still catching up, by partition.
 pub type Behind = BTreeMap<PartitionName, Vec<i32>>;
@@ -21,12 +23,13 @@ pub struct Copies {
     wait: Wait,
     fewest: usize,
     bytes: u64,
+    measured_at: Instant,
 }
 
 impl Copies {
     /// Begins to wait.
     pub fn new(wait_policy: &WaitPolicy) -> Self {
-        Self { wait: wait_policy.wait(), fewest: usize::MAX, bytes: 0 }
+        Self { wait: wait_policy.wait(), fewest: usize::MAX, bytes: 0, measured_at: Instant::now() }
     }
 
     /// The size of the replicas that are behind, as last measured.
@@ -39,8 +42,11 @@ impl Copies {
         if behind.len() < self.fewest {
             (self.fewest, self.bytes) = (behind.len(), 0);
             self.wait.moved();
-        } else if self.wait.waited() >= SIZES_INTERVAL {
+        } else if self.wait.waited() >= SIZES_INTERVAL
+            && self.measured_at.elapsed() >= SIZES_BACKOFF
+        {
             let bytes = size(client, behind).await;
+            self.measured_at = Instant::now();
             if bytes > self.bytes {
                 self.bytes = bytes;
                 self.wait.moved();
@@ -51,11 +57,10 @@ impl Copies {
 }
 
 /// The total size of the lagging replicas. A broker that does not respond counts as zero.
-async fn size(client: &mut Client, behind: &Behind) -> u64 {
+async fn size(client: &Client, behind: &Behind) -> u64 {
     let brokers: BTreeSet<i32> = behind.values().flatten().copied().collect();
     let mut total = 0;
-    for broker in brokers {
-        let Ok(disks) = client.disks(broker).await else { continue };
+    for (broker, disks) in client.disks_of(&Vec::from_iter(brokers)).await {
         let replicas = behind.iter().filter(|(_, brokers)| brokers.contains(&broker));
         total += replicas.filter_map(|(name, _)| disks.replicas.get(name)).sum::<u64>();
     }

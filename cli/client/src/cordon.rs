@@ -1,6 +1,7 @@
 //! Cordoned brokers, which get no new replicas (KIP-1066).
 
 use anyhow::Result;
+use kafka::messages::describe_configs::DescribeConfigsResourceResult;
 
 use crate::{Change, Client, Resource};
 
@@ -11,6 +12,11 @@ impl Client {
         let change =
             if cordoned { Change::Set(KEY.into(), "*".into()) } else { Change::Unset(KEY.into()) };
         self.metadata(Some(&[])).await?;
+        let fenced = self.fenced_brokers().await;
+        if fenced.iter().any(|it| it.broker_id == broker) {
+            let resource = Resource::broker(broker).through_any_broker();
+            return self.alter_configs(&resource, &[change]).await;
+        }
         self.alter_configs(&Resource::broker(broker), &[change]).await?;
         let mut wait = self.wait_policy.wait();
         while cordoned && !self.is_cordoned(broker).await? {
@@ -22,6 +28,23 @@ impl Client {
 
     pub async fn is_cordoned(&mut self, broker: i32) -> Result<bool> {
         let configs = self.describe_configs(&Resource::broker(broker)).await?;
-        Ok(configs.iter().any(|it| &*it.name == KEY && it.value.as_deref() == Some("*")))
+        Ok(has_cordon(&configs))
     }
+
+    /// Asks brokers concurrently, and omits those that do not respond.
+    pub(crate) async fn cordoned_among(&self, brokers: &[i32]) -> Vec<i32> {
+        let requests: Vec<_> = brokers
+            .iter()
+            .map(|id| self.probe(*id, Resource::broker(*id).describe_request()))
+            .collect();
+        let responses = futures::future::join_all(requests).await.into_iter().flatten();
+        responses
+            .filter(|(_, response)| response.results.iter().any(|it| has_cordon(&it.configs)))
+            .map(|(id, _)| id)
+            .collect()
+    }
+}
+
+fn has_cordon(configs: &[DescribeConfigsResourceResult]) -> bool {
+    configs.iter().any(|it| &*it.name == KEY && it.value.as_deref() == Some("*"))
 }

@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
+use kafka::Request;
 use kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use crate::{Client, Connection, PartitionName, check};
 
 const EVERYTHING: DescribeLogDirsRequest = DescribeLogDirsRequest { topics: None };
-/// Timeout for connection setup, including ApiVersions. A hung broker stays in the metadata until it is fenced.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Shorter than for other requests, because callers continue without the response.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The log directories of one broker, together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,18 +59,29 @@ impl Disks {
 }
 
 impl Client {
-    /// Asks one broker for its log directories.
-    pub async fn disks(&mut self, broker: i32) -> Result<Disks> {
-        Disks::of(self.call_broker(broker, &EVERYTHING).await?)
-    }
-
     /// Asks all brokers concurrently, and omits those that do not respond.
     pub async fn disks_by_broker(&self) -> BTreeMap<i32, Disks> {
-        let requests = self.brokers.iter().map(|(id, address)| async move {
-            let connection = Connection::open(address, CONNECT_TIMEOUT).await.ok()?;
-            let mut connection = connection.with_timeout(self.wait_policy.call_timeout());
-            Some((*id, Disks::fetch(&mut connection).await.ok()?))
-        });
-        futures::future::join_all(requests).await.into_iter().flatten().collect()
+        let all: Vec<i32> = self.brokers().collect();
+        self.disks_of(&all).await
+    }
+
+    /// The same for some brokers.
+    pub(crate) async fn disks_of(&self, brokers: &[i32]) -> BTreeMap<i32, Disks> {
+        let requests: Vec<_> = brokers.iter().map(|id| self.probe(*id, EVERYTHING)).collect();
+        let responses = futures::future::join_all(requests).await.into_iter().flatten();
+        responses.filter_map(|(id, response)| Some((id, Disks::of(response).ok()?))).collect()
+    }
+
+    /// Sends a request on a new connection, whose setup soon fails if the broker hangs.
+    pub(crate) async fn probe<R: Request>(
+        &self,
+        id: i32,
+        request: R,
+    ) -> Option<(i32, R::Response)> {
+        let connection = Connection::open(self.brokers.get(&id)?, PROBE_TIMEOUT).await.ok()?;
+        Some((
+            id,
+            connection.with_timeout(self.wait_policy.call_timeout()).call(&request).await.ok()?,
+        ))
     }
 }

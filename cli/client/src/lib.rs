@@ -27,7 +27,6 @@ pub mod groups;
 mod keys;
 pub mod lag;
 mod offsets;
-pub mod placement;
 mod position;
 mod propagation;
 mod reassignment;
@@ -47,6 +46,7 @@ pub use diagnosis::Work;
 pub use disks::Disks;
 pub use keys::partition_of_key;
 pub use offsets::{EARLIEST, Isolation, LATEST, Offsets, PartitionName};
+pub use planner as placement;
 pub use position::Position;
 pub use reassignment::{Elections, Layout, MoveProgress};
 pub use topics::NewTopic;
@@ -56,6 +56,8 @@ pub use wait::{Wait, WaitPolicy};
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The broker-side timeout of admin requests. It is below the client's, so that the response arrives in time.
 pub const ADMIN_TIMEOUT_MS: i32 = 20_000;
+/// Timeout for connection setup, including ApiVersions. A hung broker stays in the metadata until it is fenced.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// After waiting this long, the client diagnoses the cause and retries less often.
 const LONG_WAIT: Duration = Duration::from_secs(2);
@@ -176,7 +178,7 @@ impl Client {
         let connection = match self.connections.entry(id) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                entry.insert(Connection::open(address, self.wait_policy.call_timeout()).await?)
+                entry.insert(connect_to_broker(address, self.wait_policy.call_timeout()).await?)
             }
         };
         let answer = connection.call(request).await;
@@ -303,6 +305,10 @@ impl Client {
             _ => Ok(id),
         })
     }
+}
+
+async fn connect_to_broker(address: &str, timeout: Duration) -> Result<Connection> {
+    Ok(Connection::open(address, CONNECT_TIMEOUT.min(timeout)).await?.with_timeout(timeout))
 }
 
 fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {

@@ -6,17 +6,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use kafka::ErrorCode;
 use kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
+use kafka::messages::describe_cluster::DescribeClusterBroker;
 use kafka::messages::elect_leaders::TopicPartitions;
 use kafka::messages::list_partition_reassignments::{
     ListPartitionReassignmentsTopics, OngoingPartitionReassignment,
 };
 use kafka::messages::{
-    AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
-    MetadataResponse, UnregisterBrokerRequest,
+    AlterPartitionReassignmentsRequest, DescribeClusterRequest, ElectLeadersRequest,
+    ListPartitionReassignmentsRequest, MetadataResponse, UnregisterBrokerRequest,
 };
 
 use crate::copies::Copies;
-use crate::placement::{self, Placement, Racks, Sizes};
+use crate::placement::{self, Availability, Brokers, Placement, Sizes};
 use crate::propagation::PROPAGATION_MAX;
 use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check};
 
@@ -29,8 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Layout {
     /// Every partition of every topic, or of those that were asked for.
     pub partitions: Vec<Placement>,
-    /// The brokers that run.
-    pub racks: Racks,
+    /// The registered brokers. [`Client::inspect_brokers`] excludes the cordoned ones.
+    pub brokers: Brokers,
     /// The removing replicas of ongoing reassignments. They are excluded from `partitions`.
     pub leaving: BTreeMap<PartitionName, Vec<i32>>,
     /// The adding replicas of ongoing reassignments.
@@ -68,9 +69,11 @@ impl Layout {
         });
         let mut partitions: Vec<Placement> = partitions.collect();
         partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        let rack = |rack: &kafka::Str| rack.to_string();
-        let racks = metadata.brokers.iter().map(|it| (it.node_id, it.rack.as_ref().map(rack)));
-        Self { partitions, racks: racks.collect(), ..Self::default() }
+        let mut brokers = Brokers::default();
+        for it in &metadata.brokers {
+            brokers.register(it.node_id, it.rack.as_deref(), Availability::Available);
+        }
+        Self { partitions, brokers, ..Self::default() }
     }
 
     /// Excludes the removing replicas, which Metadata still lists. A plan that kept them would permanently raise the
@@ -84,13 +87,41 @@ impl Layout {
         self.leaving = leaving;
     }
 
-    /// The bytes that the brokers copy for a move.
-    pub fn bytes_to_copy(&self, planned: &Placement) -> u64 {
+    /// The replicas of a partition before a move.
+    fn current(&self, planned: &Placement) -> &[i32] {
         let key = (&planned.topic, planned.partition);
         let found = self.partitions.binary_search_by(|it| (&it.topic, it.partition).cmp(&key));
-        let current = found.map_or(&[][..], |at| &self.partitions[at].replicas);
-        let added = planned.replicas.iter().filter(|id| !current.contains(id)).count();
-        self.sizes.get(&planned.name()).map_or(0, |size| size * added as u64)
+        found.map_or(&[][..], |at| &self.partitions[at].replicas)
+    }
+
+    /// The brokers that get a new replica in a move.
+    pub fn added_by(&self, planned: &Placement) -> Vec<i32> {
+        let current = self.current(planned);
+        planned.replicas.iter().copied().filter(|id| !current.contains(id)).collect()
+    }
+
+    /// The bytes that the brokers copy for a move.
+    pub fn bytes_to_copy(&self, planned: &Placement) -> u64 {
+        self.sizes.get(&planned.name()).map_or(0, |size| size * self.added_by(planned).len() as u64)
+    }
+
+    /// Whether a partition is in fewer racks after a move.
+    pub fn loses_rack(&self, planned: &Placement) -> bool {
+        self.brokers.rack_count(&planned.replicas) < self.brokers.rack_count(self.current(planned))
+    }
+
+    /// The brokers that are down and have replicas.
+    pub fn brokers_down(&self) -> BTreeSet<i32> {
+        let replicas = self.partitions.iter().flat_map(|it| it.replicas.iter().copied());
+        replicas.filter(|id| self.brokers.is_down(*id)).collect()
+    }
+
+    /// The moves that take all replicas off a broker.
+    pub fn plan_drain(&self, id: i32) -> Result<Vec<Placement>> {
+        let mut moves = placement::drain(&self.partitions, &self.brokers, &self.sizes, id)?;
+        // Include the moves of an interrupted command. Resubmitting is idempotent and lets us wait for them.
+        moves.extend(self.leave(id).cloned());
+        Ok(moves)
     }
 
     /// The partitions that are being reassigned away from a broker.
@@ -118,26 +149,34 @@ impl Client {
         }
         let mut layout = Layout { adding, ..Layout::of(&metadata) };
         layout.take_away(leaving);
+        for it in self.fenced_brokers().await {
+            layout.brokers.register(it.broker_id, it.rack.as_deref(), Availability::Fenced);
+        }
         Ok(layout)
     }
 
-    /// Adds the partition sizes to a layout, and takes the cordoned brokers out of `racks`. Returns the brokers that
-    /// did not report their sizes.
+    /// Metadata omits these brokers, or still lists them like running ones. Kafka before 4.0 does not report them, so
+    /// their racks stay unknown to the planner.
+    pub(crate) async fn fenced_brokers(&mut self) -> Vec<DescribeClusterBroker> {
+        let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
+        let brokers = self.call(&request).await.map(|it| it.brokers).unwrap_or_default();
+        brokers.into_iter().filter(|it| it.is_fenced).collect()
+    }
+
+    /// Adds what a plan needs to a layout: the partition sizes and the cordoned brokers. Returns the running
+    /// brokers that did not report their sizes.
     pub async fn inspect_brokers(&mut self, layout: &mut Layout) -> Vec<i32> {
-        let mut unknown = Vec::new();
-        for id in Vec::from_iter(layout.racks.keys().copied()) {
-            let Ok(disks) = self.disks(id).await else {
-                unknown.push(id);
-                continue;
-            };
-            for (name, bytes) in disks.replicas {
-                let size = layout.sizes.entry(name).or_default();
-                *size = bytes.max(*size);
-            }
-            // If this is not readable, the controller still rejects a move to a cordoned broker.
-            if self.is_cordoned(id).await.unwrap_or(false) {
-                layout.racks.remove(&id);
-            }
+        let running: Vec<i32> = self.brokers().filter(|id| !layout.brokers.is_down(*id)).collect();
+        let (disks, cordoned) =
+            futures::future::join(self.disks_of(&running), self.cordoned_among(&running)).await;
+        // If a cordon is not readable, the controller still rejects a move to that broker.
+        for id in cordoned {
+            layout.brokers.exclude(id);
+        }
+        let unknown = running.into_iter().filter(|id| !disks.contains_key(id)).collect();
+        for (name, bytes) in disks.into_values().flat_map(|it| it.replicas) {
+            let size = layout.sizes.entry(name).or_default();
+            *size = bytes.max(*size);
         }
         unknown
     }
@@ -311,9 +350,7 @@ impl Client {
             // replicas on the broker.
             layout.partitions.retain(|it| !moved.contains(&(it.topic.clone(), it.partition)));
             self.inspect_brokers(&mut layout).await;
-            let mut moves = placement::drain(&layout.partitions, &layout.racks, &layout.sizes, id)?;
-            // Include the moves of an interrupted command. Resubmitting is idempotent and lets us wait for them.
-            moves.extend(layout.leave(id).cloned());
+            let moves = layout.plan_drain(id)?;
             if moves.is_empty() {
                 wait.still_waiting("the reassignment has not propagated to all brokers yet")?;
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -39,7 +39,7 @@ impl Client {
             }
         }
         let rates = RATES.map(|key| Change::Set(key.into(), bytes_per_s.to_string()));
-        for id in brokers.into_iter().filter(|id| layout.racks.contains_key(id)) {
+        for id in brokers.into_iter().filter(|id| !layout.brokers.is_down(*id)) {
             self.alter_rates(id, &rates).await?;
         }
         for (topic, added) in entries {

@@ -164,7 +164,7 @@ async fn administer(client: &mut Client, change: Change) -> Result<String> {
         }
         Change::Move { topic, to } => {
             let layout = client.layout(Some(std::slice::from_ref(&topic))).await?;
-            if let Some(missing) = to.iter().find(|id| !layout.racks.contains_key(id)) {
+            if let Some(missing) = to.iter().find(|id| layout.brokers.is_down(**id)) {
                 bail!("broker {missing} is not running");
             }
             let moves = place(&layout.partitions, &to);
@@ -175,7 +175,7 @@ async fn administer(client: &mut Client, change: Change) -> Result<String> {
         Change::Balance => {
             let mut layout = client.layout(None).await?;
             client.inspect_brokers(&mut layout).await;
-            let moves = balance(&layout.partitions, &layout.racks, &layout.sizes);
+            let moves = balance(&layout.partitions, &layout.brokers, &layout.sizes);
             client.move_partitions(&moves, None, quiet).await?;
             client.elect_preferred_leaders(None).await?;
             format!("reassigned {}", count(moves.len(), "partition"))

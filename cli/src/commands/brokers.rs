@@ -2,11 +2,11 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use client::words::plural;
+use client::words::{self, plural};
 use indicatif::HumanBytes;
 use serde_json::json;
 
-use super::reassigning::{Throttle, show_progress};
+use super::reassigning::{Throttle, inspect, line, plan_json, show_progress, warn_of_lost_racks};
 use super::status;
 use crate::arguments::Common;
 use crate::output::Table;
@@ -34,7 +34,7 @@ pub(crate) struct List {}
                   --balance`.\n\nExample:\n  janus brokers add")]
 pub(crate) struct Add {}
 
-/// Keep new replicas away from a running broker; its current ones stay
+/// Keep new replicas away from a broker; its current ones stay
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus brokers cordon 1 && janus brokers drain 1")]
 pub(crate) struct Cordon {
@@ -58,6 +58,9 @@ pub(crate) struct Drain {
     id: i32,
     #[command(flatten)]
     throttle: Throttle,
+    /// Show the reassignment plan without executing it
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Unregister a drained broker; in a local cluster, also stop it and delete its directory
@@ -140,22 +143,43 @@ impl Drain {
     async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
         let mut client = common.client().await?;
+        let mut layout = client.layout(None).await?;
+        inspect(&output, &mut client, &mut layout).await;
+        let plan = layout.plan_drain(self.id)?;
+        // A mistyped ID must not look like a successful drain: the intended broker still has its replicas.
+        if plan.is_empty() && status::fetch(common).await?.brokers.iter().all(|it| it.id != self.id)
+        {
+            bail!("broker {} does not exist; run `janus brokers list` to list brokers", self.id);
+        }
+        warn_of_lost_racks(&output, &layout, &plan);
+        if self.dry_run {
+            let bytes: u64 = plan.iter().map(|it| layout.bytes_to_copy(it)).sum();
+            let document = json!({
+                "id": self.id, "moved": plan.len(), "plan": plan_json(&plan), "bytes": bytes, "done": false,
+            });
+            output.say(&document, || {
+                let lines: String = plan.iter().map(line).collect();
+                format!("would move {}{lines}", plural(plan.len(), "partition"))
+            })?;
+            if bytes > 0 {
+                output.note(format!("the brokers would copy {}", words::bytes(bytes)));
+            }
+            return Ok(());
+        }
         let progress = output.progress(format!("draining broker {}", self.id));
         client.wait_policy = common.wait_policy(&progress);
         let show = |it| show_progress(&progress, it);
         let moved = client.drain_broker(self.id, self.throttle.throttle, show).await?;
         progress.finish_and_clear();
-        // A mistyped ID must not look like a successful drain: the intended broker still has its replicas.
-        if moved == 0 && status::fetch(common).await?.brokers.iter().all(|it| it.id != self.id) {
-            bail!("broker {} does not exist; run `janus brokers list` to list brokers", self.id);
-        }
-        if matches!(client.is_cordoned(self.id).await, Ok(false)) {
+        if layout.brokers.is_available(self.id)
+            && matches!(client.is_cordoned(self.id).await, Ok(false))
+        {
             let id = self.id;
             output.note(format!(
                 "new topics can still use broker {id}; `janus brokers cordon {id}` prevents that"
             ));
         }
-        let document = json!({ "id": self.id, "moved": moved });
+        let document = json!({ "id": self.id, "moved": moved, "done": true });
         Ok(output.say(&document, || {
             format!("drained broker {}; moved {}", self.id, plural(moved, "partition"))
         })?)

@@ -1,11 +1,14 @@
-//! What the commands that reassign partitions share: the throttle and the progress line.
+//! What the commands that reassign partitions share: the throttle, the plan and the progress line.
 
 use clap::Args;
-use client::MoveProgress;
-use client::words::{bytes, plural};
+use client::placement::Placement;
+use client::words::{brokers, bytes, plural};
+use client::{Client, Layout, MoveProgress};
 use indicatif::ProgressBar;
+use serde_json::{Value, json};
 
 use crate::Usage;
+use crate::output::Output;
 
 /// A lower rate was most likely meant in another unit.
 const RATE_MIN: u64 = 1000;
@@ -24,6 +27,39 @@ fn parse_rate(text: &str) -> Result<u64, Usage> {
     let parsed = parse_size::parse_size(size).ok().filter(|_| !size.ends_with('b'));
     let rate = parsed.filter(|it| (RATE_MIN..i64::MAX as u64).contains(it));
     rate.ok_or_else(|| Usage::new("expected bytes per second, at least 1kB, such as 50MB or 64MiB"))
+}
+
+/// Completes a layout for planning, and warns of what could not be read.
+pub(super) async fn inspect(output: &Output, client: &mut Client, layout: &mut Layout) {
+    let unknown = client.inspect_brokers(layout).await;
+    if !unknown.is_empty() {
+        output.warn(format!("cannot read the partition sizes on {}", brokers(&unknown)));
+    }
+}
+
+pub(super) fn warn_of_lost_racks(output: &Output, layout: &Layout, moves: &[Placement]) {
+    let affected: Vec<&Placement> = moves.iter().filter(|it| layout.loses_rack(it)).collect();
+    if let Some(first) = affected.first() {
+        output.warn(format!(
+            "the plan leaves {} in fewer racks, such as {}-{}",
+            plural(affected.len(), "partition"),
+            first.topic,
+            first.partition
+        ));
+    }
+}
+
+pub(super) fn plan_json(moves: &[Placement]) -> Vec<Value> {
+    moves
+        .iter()
+        .map(|it| json!({ "topic": it.topic, "partition": it.partition, "replicas": it.replicas }))
+        .collect()
+}
+
+/// One move, on a new line.
+pub(super) fn line(placement: &Placement) -> String {
+    let replicas: Vec<String> = placement.replicas.iter().map(i32::to_string).collect();
+    format!("\n  {}-{} to {}", placement.topic, placement.partition, replicas.join(","))
 }
 
 pub(super) fn show_progress(bar: &ProgressBar, progress: MoveProgress) {

@@ -1,15 +1,6 @@
-//! Replica placement for new partitions: spreads replicas over racks first, then over brokers.
-//!
-//! This is Kafka's striped placement (`StripedReplicaPlacer`). Racks are used round-robin, and so
-//! are the brokers within a rack; each partition starts one rack and one broker later than the
-//! previous one. Fenced brokers are used only if a rack has no unfenced broker left, and never as
-//! the first replica, so a new partition has a leader. After as many partitions as there are
-//! unfenced brokers the order is shuffled, so that the same brokers do not always follow each
-//! other. Where Kafka uses random numbers, this derives them from the topic id, so the result is
-//! deterministic.
+//! Describes the brokers to the planner, which places the replicas of new partitions.
 
-use std::collections::BTreeMap;
-
+use planner::{Availability, Brokers, Shortage};
 use uuid::Uuid;
 
 use crate::{BrokerId, ClusterImage, ConfigResource, ControlError};
@@ -25,32 +16,41 @@ pub(super) fn place(
     count: usize,
     replication_factor: usize,
 ) -> Result<Vec<Vec<BrokerId>>, ControlError> {
-    let mut racks = Racks::new(image, topic_id);
-    let invalid = |why: String| {
-        Err(ControlError::InvalidReplicationFactor(format!(
+    let (high, low) = topic_id.as_u64_pair();
+    let placed = planner::stripe(&brokers(image), high ^ low, first..count, replication_factor);
+    placed.map_err(|shortage| {
+        let cordoned = image.brokers.keys().filter(|id| is_cordoned(image, **id)).count();
+        let why = match shortage {
+            Shortage::TooFewBrokers { usable } if cordoned > 0 => format!(
+                "The target replication factor of {replication_factor} cannot be reached because \
+                 only {usable} broker(s) are available and {cordoned} are cordoned."
+            ),
+            Shortage::TooFewBrokers { usable } => format!(
+                "The target replication factor of {replication_factor} cannot be reached because \
+                 only {usable} broker(s) are registered."
+            ),
+            Shortage::AllFenced => {
+                "All brokers are currently fenced or in controlled shutdown.".to_owned()
+            }
+        };
+        ControlError::InvalidReplicationFactor(format!(
             "Unable to replicate the partition {replication_factor} time(s): {why}"
-        )))
-    };
-    let cordoned = image.brokers.keys().filter(|id| is_cordoned(image, **id)).count();
-    if replication_factor > racks.total && cordoned > 0 {
-        return invalid(format!(
-            "The target replication factor of {replication_factor} cannot be reached because only \
-             {} broker(s) are available and {cordoned} are cordoned.",
-            racks.total
-        ));
+        ))
+    })
+}
+
+fn brokers(image: &ClusterImage) -> Brokers {
+    let mut brokers = Brokers::default();
+    for broker in image.brokers.values() {
+        let availability = match (broker.fenced, broker.in_controlled_shutdown) {
+            _ if is_cordoned(image, broker.id) => Availability::Excluded,
+            (true, _) => Availability::Fenced,
+            (false, true) => Availability::Excluded,
+            (false, false) => Availability::Available,
+        };
+        brokers.register(broker.id, broker.rack.as_deref(), availability);
     }
-    if replication_factor > racks.total {
-        return invalid(format!(
-            "The target replication factor of {replication_factor} cannot be reached because only \
-             {} broker(s) are registered.",
-            racks.total
-        ));
-    }
-    if racks.unfenced == 0 {
-        return invalid("All brokers are currently fenced or in controlled shutdown.".into());
-    }
-    let placements = (0..count).map(|_| racks.place(replication_factor));
-    Ok(placements.skip(first).collect())
+    brokers
 }
 
 /// Whether a broker must get no new replicas. Only `cordoned.log.dirs=*` counts, because the
@@ -71,145 +71,5 @@ pub(super) fn check_uncordoned(
              are cordoned."
         ))),
         None => Ok(()),
-    }
-}
-
-struct Racks {
-    racks: Vec<Rack>,
-    total: usize,
-    unfenced: usize,
-    /// The rack with which the next partition begins.
-    offset: usize,
-    /// How many partitions have been placed since the last shuffle.
-    round: usize,
-    random: SplitMix64,
-}
-
-#[derive(Default)]
-struct Rack {
-    unfenced: RoundRobin,
-    fenced: RoundRobin,
-}
-
-/// Brokers that are used round-robin. Each partition starts with the next broker.
-#[derive(Default)]
-struct RoundRobin {
-    brokers: Vec<BrokerId>,
-    offset: usize,
-    /// The number of brokers already used for the current partition.
-    taken: usize,
-}
-
-impl Racks {
-    fn new(image: &ClusterImage, topic_id: Uuid) -> Self {
-        let mut random = SplitMix64::new(topic_id);
-        let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
-        let (mut total, mut unfenced) = (0, 0);
-        for broker in image.brokers.values() {
-            if broker.in_controlled_shutdown && !broker.fenced || is_cordoned(image, broker.id) {
-                continue;
-            }
-            total += 1;
-            let rack = racks.entry(broker.rack.as_deref()).or_default();
-            if broker.fenced {
-                rack.fenced.brokers.push(broker.id);
-            } else {
-                unfenced += 1;
-                rack.unfenced.brokers.push(broker.id);
-            }
-        }
-        let mut racks: Vec<Rack> = racks.into_values().collect();
-        for rack in &mut racks {
-            for round_robin in [&mut rack.unfenced, &mut rack.fenced] {
-                round_robin.offset = random.below(round_robin.brokers.len());
-            }
-        }
-        let offset = random.below(racks.len());
-        Self { racks, total, unfenced, offset, round: 0, random }
-    }
-
-    /// Places one partition. The caller ensures that there are enough brokers, and that one is
-    /// unfenced.
-    fn place(&mut self, replication_factor: usize) -> Vec<BrokerId> {
-        if self.round == self.unfenced && self.unfenced > 1 {
-            self.shuffle();
-            self.round = 0;
-        }
-        for rack in &mut self.racks {
-            rack.unfenced.begin();
-            rack.fenced.begin();
-        }
-        let rack_count = self.racks.len();
-        let first = (0..rack_count)
-            .map(|step| (self.offset + step) % rack_count)
-            .find(|rack| !self.racks[*rack].unfenced.brokers.is_empty())
-            .expect("one broker is unfenced");
-        let mut replicas: Vec<BrokerId> = self.racks[first].unfenced.next().into_iter().collect();
-        let mut attempt = 0;
-        while replicas.len() < replication_factor {
-            let rack = (self.offset + attempt) % rack_count;
-            // In the first pass, skip the rack that supplied the first replica.
-            if attempt >= rack_count || rack != first {
-                replicas.extend(self.racks[rack].next());
-            }
-            attempt += 1;
-        }
-        self.round += 1;
-        self.offset = (self.offset + 1) % rack_count;
-        replicas
-    }
-
-    fn shuffle(&mut self) {
-        self.random.shuffle(&mut self.racks);
-        for rack in &mut self.racks {
-            self.random.shuffle(&mut rack.unfenced.brokers);
-            self.random.shuffle(&mut rack.fenced.brokers);
-        }
-    }
-}
-
-impl Rack {
-    fn next(&mut self) -> Option<BrokerId> {
-        self.unfenced.next().or_else(|| self.fenced.next())
-    }
-}
-
-impl RoundRobin {
-    fn begin(&mut self) {
-        self.taken = 0;
-        if !self.brokers.is_empty() {
-            self.offset = (self.offset + 1) % self.brokers.len();
-        }
-    }
-
-    fn next(&mut self) -> Option<BrokerId> {
-        let index = (self.offset + self.taken) % self.brokers.len().max(1);
-        let broker = self.brokers.get(index).filter(|_| self.taken < self.brokers.len())?;
-        self.taken += 1;
-        Some(*broker)
-    }
-}
-
-/// A pseudorandom number generator (splitmix64), seeded with the topic id.
-struct SplitMix64(u64);
-
-impl SplitMix64 {
-    fn new(topic_id: Uuid) -> Self {
-        let (high, low) = topic_id.as_u64_pair();
-        Self(high ^ low)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) as usize % bound.max(1)
-    }
-
-    fn shuffle<T>(&mut self, items: &mut [T]) {
-        for index in (1..items.len()).rev() {
-            items.swap(index, self.below(index + 1));
-        }
     }
 }

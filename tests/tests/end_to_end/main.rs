@@ -2,6 +2,7 @@
 
 mod access;
 mod addresses;
+mod administration;
 mod answers;
 mod apache;
 mod authentication;

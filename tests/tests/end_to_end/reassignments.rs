@@ -119,6 +119,28 @@ fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
 }
 
 #[test]
+fn balancing_counts_the_rack_of_a_broker_that_is_cordoned_or_down() {
+    with_any_cluster(&["--brokers 4"], |cluster| {
+        for (id, rack) in (1..).zip(["a", "b", "c", "c"]) {
+            let path = cluster.data().join(format!("broker-{id}/server.properties"));
+            let text = std::fs::read_to_string(&path).unwrap();
+            std::fs::write(&path, format!("{text}\nbroker.rack={rack}\n")).unwrap();
+            cluster.json(&format!("restart broker {id}"));
+        }
+        cluster.create_topic("orders", 6, &[]);
+        cluster.json("topics move orders --to 1,2,3");
+        for command in ["brokers cordon 3", "stop broker 3"] {
+            cluster.json(command);
+            cluster.wait_for_metadata();
+            cluster.json("topics move --balance");
+            let drain = cluster.janus("brokers drain 1 --dry-run").run().success();
+            assert!(drain.stderr.contains("6 partitions in fewer racks"), "{drain}");
+            assert!(replicas(cluster, "orders").iter().all(|it| !it.contains(&4)), "{command}");
+        }
+    });
+}
+
+#[test]
 #[ignore = "measures a rate"]
 fn soak_each_throttle_keeps_a_move_within_15_percent_of_its_rate() {
     const RATE: f64 = 8e6;

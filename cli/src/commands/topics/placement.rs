@@ -9,7 +9,9 @@ use serde_json::json;
 
 use crate::Usage;
 use crate::arguments::Common;
-use crate::commands::reassigning::{Throttle, show_progress};
+use crate::commands::reassigning::{
+    Throttle, inspect, line, plan_json, show_progress, warn_of_lost_racks,
+};
 use client::placement::{self, Placement};
 use client::words::{bytes, plural};
 use client::{Client, Elections, Layout};
@@ -92,7 +94,7 @@ impl Move {
         if self.cancel {
             return self.cancel(common, &mut client, &layout).await;
         }
-        if let Some(missing) = self.to.iter().find(|id| !layout.racks.contains_key(id)) {
+        if let Some(missing) = self.to.iter().find(|id| layout.brokers.is_down(**id)) {
             bail!(
                 "broker {missing} is not running or does not exist; run `janus brokers list` to list brokers"
             );
@@ -108,17 +110,20 @@ impl Move {
                 self.to.len()
             ));
         }
-        let unknown = client.inspect_brokers(&mut layout).await;
-        if !unknown.is_empty() {
-            output.warn(format!(
-                "cannot read the partition sizes on {}",
-                client::words::brokers(&unknown)
-            ));
-        }
+        inspect(&output, &mut client, &mut layout).await;
         let mut moves = match self.balance {
-            true => placement::balance(&layout.partitions, &layout.racks, &layout.sizes),
+            true => placement::balance(&layout.partitions, &layout.brokers, &layout.sizes),
             false => placement::place(&layout.partitions, &self.to),
         };
+        check_targets(&layout, &moves)?;
+        warn_of_lost_racks(&output, &layout, &moves);
+        if self.balance {
+            for id in layout.brokers_down() {
+                output.warn(format!(
+                    "broker {id} is down and keeps its replicas; if it is lost, run `janus brokers drain {id}`"
+                ));
+            }
+        }
         // An interrupted command has left these in progress.
         let planned: BTreeSet<_> = moves.iter().map(Placement::name).collect();
         moves.splice(..0, in_progress(&layout).filter(|it| !planned.contains(&it.name())).cloned());
@@ -133,11 +138,7 @@ impl Move {
             progress.finish_and_clear();
         }
         let total: u64 = moves.iter().map(|it| layout.bytes_to_copy(it)).sum();
-        let document = moves.iter().map(
-            |it| json!({ "topic": it.topic, "partition": it.partition, "replicas": it.replicas }),
-        );
-        let document =
-            json!({ "moved": document.collect::<Vec<_>>(), "bytes": total, "done": !self.dry_run });
+        let document = json!({ "moved": plan_json(&moves), "bytes": total, "done": !self.dry_run });
         output.say(&document, || {
             let moved = if self.dry_run { "would move" } else { "moved" };
             let shown = if self.dry_run { moves.iter().map(line).collect() } else { String::new() };
@@ -165,13 +166,27 @@ impl Move {
     }
 }
 
-fn in_progress(layout: &Layout) -> impl Iterator<Item = &Placement> {
-    layout.partitions.iter().filter(|it| layout.leaving.contains_key(&it.name()))
+/// The controller decides each partition on its own, so it would start a part of an invalid plan.
+fn check_targets(layout: &Layout, moves: &[Placement]) -> Result<()> {
+    for planned in moves {
+        if BTreeSet::from_iter(&planned.replicas).len() < planned.replicas.len() {
+            bail!("--to names a broker more than once");
+        }
+        // A replica that an ongoing reassignment removes is still on its broker.
+        let leaving = layout.leaving.get(&planned.name());
+        for id in layout.added_by(planned) {
+            if !layout.brokers.is_available(id) && leaving.is_none_or(|it| !it.contains(&id)) {
+                bail!(
+                    "broker {id} is cordoned; choose another, or run `janus brokers uncordon {id}`"
+                );
+            }
+        }
+    }
+    Ok(())
 }
 
-fn line(placement: &Placement) -> String {
-    let replicas: Vec<String> = placement.replicas.iter().map(i32::to_string).collect();
-    format!("\n  {}-{} to {}", placement.topic, placement.partition, replicas.join(","))
+fn in_progress(layout: &Layout) -> impl Iterator<Item = &Placement> {
+    layout.partitions.iter().filter(|it| layout.leaving.contains_key(&it.name()))
 }
 
 impl Elect {

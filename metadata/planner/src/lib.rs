@@ -1,19 +1,25 @@
-//! Plans partition reassignments from the current replica assignment.
+//! Decides which brokers hold the replicas of a partition. No I/O.
 //!
-//! Plans move as little as they can and keep replicas in different racks where there are racks.
+//! The controller places new partitions with [`stripe()`]. Tools plan reassignments with
+//! [`balance()`] and [`drain`], which move as little as they can. All work on the same [`Brokers`],
+//! and none puts a partition into fewer racks while it has a choice.
 
 mod balance;
+mod brokers;
 mod load;
+mod stripe;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, bail};
-
 pub use self::balance::balance;
+pub use self::brokers::{Availability, Broker, Brokers};
 use self::load::Load;
-use crate::PartitionName;
+pub use self::stripe::{Shortage, stripe};
+
+/// A topic and a partition number.
+pub type PartitionName = (String, i32);
 
 /// The replicas of one partition. The first one is the preferred leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +32,18 @@ pub struct Placement {
     pub replicas: Vec<i32>,
 }
 
-/// The brokers that may get replicas, each with its rack.
-pub type Racks = BTreeMap<i32, Option<String>>;
+/// A broker cannot be drained until another one becomes available.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{topic}-{partition} has replication factor {replication_factor}, and no other broker is \
+     available to replace broker {leaving}; add or uncordon a broker first"
+)]
+pub struct NoReplacement {
+    topic: String,
+    partition: i32,
+    replication_factor: usize,
+    leaving: i32,
+}
 
 /// The size of each partition in bytes. One that is missing counts as empty.
 pub type Sizes = BTreeMap<PartitionName, u64>;
@@ -48,27 +64,24 @@ pub fn place(partitions: &[Placement], to: &[i32]) -> Vec<Placement> {
     changed(partitions, placed.collect())
 }
 
-/// Plans to move every replica off the broker `leaving`, which may still be in `racks`.
+/// Plans to move every replica off the broker `leaving`.
 pub fn drain(
     partitions: &[Placement],
-    racks: &Racks,
+    brokers: &Brokers,
     sizes: &Sizes,
     leaving: i32,
-) -> Result<Vec<Placement>> {
-    let mut racks = racks.clone();
-    racks.remove(&leaving);
-    let mut load = Load::of(partitions, &racks, sizes);
+) -> Result<Vec<Placement>, NoReplacement> {
+    let mut brokers = brokers.clone();
+    brokers.exclude(leaving);
+    let mut load = Load::of(partitions, &brokers, sizes);
     for index in load.largest_first() {
         if !load.replicas(index).contains(&leaving) {
             continue;
         }
         let Some(target) = load.best_target(index, leaving) else {
-            let Placement { topic, partition, replicas } = &partitions[index];
-            bail!(
-                "{topic}-{partition} has replication factor {}, and no other broker is available to \
-                 replace broker {leaving}; add or uncordon a broker first",
-                replicas.len()
-            );
+            let Placement { topic, partition, replicas } = partitions[index].clone();
+            let replication_factor = replicas.len();
+            return Err(NoReplacement { topic, partition, replication_factor, leaving });
         };
         load.replace(index, leaving, target);
     }

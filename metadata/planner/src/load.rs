@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::{Placement, Racks, Sizes};
+use super::{Brokers, Placement, Sizes};
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Share {
@@ -14,7 +14,7 @@ pub(super) struct Share {
 
 /// Partitions are identified by their index in the list that it was made from.
 pub(super) struct Load<'a> {
-    pub(super) racks: &'a Racks,
+    pub(super) brokers: &'a Brokers,
     before: &'a [Placement],
     after: Vec<Placement>,
     sizes: Vec<u64>,
@@ -23,9 +23,9 @@ pub(super) struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    pub(super) fn of(partitions: &'a [Placement], racks: &'a Racks, sizes: &Sizes) -> Self {
+    pub(super) fn of(partitions: &'a [Placement], brokers: &'a Brokers, sizes: &Sizes) -> Self {
         let mut load = Self {
-            racks,
+            brokers,
             before: partitions,
             after: partitions.to_vec(),
             sizes: partitions
@@ -72,21 +72,27 @@ impl<'a> Load<'a> {
 
     /// Whether `broker` is in the rack of a replica other than the one on `source`.
     pub(super) fn shares_rack(&self, index: usize, source: i32, broker: i32) -> bool {
-        let rack = |id: &i32| self.racks.get(id).and_then(Option::as_ref);
         let mut others = self.replicas(index).iter().filter(|id| **id != source);
-        rack(&broker).is_some() && others.any(|id| rack(id) == rack(&broker))
+        others.any(|id| self.brokers.in_same_rack(*id, broker))
     }
 
-    /// Whether `target` can take the replica on `source` without making the partition span fewer racks.
+    /// Whether the partition is certain to span as many racks with `target` in place of `source`.
+    fn keeps_racks(&self, index: usize, source: i32, target: i32) -> bool {
+        let is_known = |id: &i32| *id == source || self.brokers.contains(*id);
+        self.brokers.in_same_rack(source, target)
+            || self.shares_rack(index, source, source)
+            || (self.replicas(index).iter().all(is_known)
+                && !self.shares_rack(index, source, target))
+    }
+
+    /// Whether `target` can take the replica on `source`. Only a replica that must leave its broker may cost a rack.
     pub(super) fn can_move(&self, index: usize, source: i32, target: i32) -> bool {
-        let may_share =
-            || !self.racks.contains_key(&source) || self.shares_rack(index, source, source);
         !self.replicas(index).contains(&target)
-            && (!self.shares_rack(index, source, target) || may_share())
+            && (self.keeps_racks(index, source, target) || !self.brokers.is_available(source))
     }
 
     pub(super) fn targets(&self, index: usize, source: i32) -> impl Iterator<Item = i32> {
-        self.racks.keys().copied().filter(move |id| self.can_move(index, source, *id))
+        self.brokers.available().filter(move |id| self.can_move(index, source, *id))
     }
 
     /// Prefers an unused rack, then few replicas of the topic, then few bytes.
@@ -95,7 +101,9 @@ impl<'a> Load<'a> {
             let total = self.total(*id);
             let bytes = if self.size(index) > 0 { total.bytes } else { 0 };
             let in_topic = self.in_topic(index, *id).replicas;
-            (self.shares_rack(index, source, *id), in_topic, bytes, total.replicas)
+            let racks =
+                (self.shares_rack(index, source, *id), !self.keeps_racks(index, source, *id));
+            (racks, in_topic, bytes, total.replicas)
         })
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use super::load::Load;
-use super::{Placement, Racks, Sizes, changed};
+use super::{Brokers, Placement, Sizes, changed};
 
 /// Brokers within 1/25 of the mean are less than 10 % apart.
 const TOLERANCE_DIVISOR: u64 = 25;
@@ -13,12 +13,12 @@ const TOLERANCE_BYTES_MIN: u64 = 64 << 10;
 /// Each search for a swap reads the whole assignment.
 const SWAP_SEARCHES_MAX: usize = 500;
 
-/// Replicas on brokers that are missing from `racks` stay where they are.
-pub fn balance(partitions: &[Placement], racks: &Racks, sizes: &Sizes) -> Vec<Placement> {
-    let mut load = Load::of(partitions, racks, sizes);
+/// Replicas on brokers that are not available stay where they are.
+pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Vec<Placement> {
+    let mut load = Load::of(partitions, brokers, sizes);
     move_replicas(&mut load, spread_topic);
-    let bytes: u64 = racks.keys().map(|id| load.total(*id).bytes).sum();
-    let mean = bytes / racks.len().max(1) as u64;
+    let bytes: u64 = brokers.available().map(|id| load.total(id).bytes).sum();
+    let mean = bytes / brokers.available().count().max(1) as u64;
     let tolerance = (mean / TOLERANCE_DIVISOR).max(TOLERANCE_BYTES_MIN);
     let even = mean.saturating_sub(tolerance)..=mean + tolerance;
     let mut searches = SWAP_SEARCHES_MAX;
@@ -44,7 +44,7 @@ fn move_replicas(load: &mut Load<'_>, choose: impl Fn(&Load<'_>, usize, i32) -> 
     while std::mem::take(&mut moved) {
         for &index in &indexes {
             let mut sources = load.replicas(index).to_vec();
-            sources.retain(|id| load.racks.contains_key(id));
+            sources.retain(|id| load.brokers.is_available(*id));
             sources.sort_by_key(|id| std::cmp::Reverse(load.total(*id).bytes));
             for source in sources {
                 if let Some(target) = choose(load, index, source) {
@@ -105,7 +105,8 @@ fn level_counts(
 
 /// Exchanges two replicas of one topic between the most uneven brokers that allow it.
 fn swap_replicas(load: &mut Load<'_>, even: &RangeInclusive<u64>, searches: &mut usize) -> bool {
-    let ids = || load.racks.keys().copied();
+    let brokers = load.brokers;
+    let ids = move || brokers.available();
     let pairs = ids().flat_map(|source| ids().map(move |target| (source, target)));
     let pairs: BTreeSet<(u64, i32, i32)> = pairs
         .filter_map(|(source, target)| Some((excess(load, source, target, even)?, source, target)))
@@ -150,7 +151,7 @@ fn level_leaders(load: &mut Load<'_>) {
             let leaders = |at: usize| {
                 (load.in_topic(index, replicas[at]).leaders, load.total(replicas[at]).leaders)
             };
-            let others = (1..replicas.len()).filter(|at| load.racks.contains_key(&replicas[*at]));
+            let others = (1..replicas.len()).filter(|at| load.brokers.is_available(replicas[*at]));
             let Some(position) = others.min_by_key(|at| leaders(*at)) else { continue };
             let ((in_topic, total), (other_in_topic, other_total)) =
                 (leaders(0), leaders(position));

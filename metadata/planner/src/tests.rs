@@ -1,0 +1,239 @@
+//! Tests of the plans.
+
+use std::collections::BTreeSet;
+
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+
+fn partitions(replicas: &[&[i32]]) -> Vec<Placement> {
+    let placement = |(partition, replicas): (usize, &&[i32])| Placement {
+        topic: "orders".into(),
+        partition: partition as i32,
+        replicas: replicas.to_vec(),
+    };
+    replicas.iter().enumerate().map(placement).collect()
+}
+
+fn racks(racks: &[(i32, &str)]) -> Brokers {
+    let mut brokers = Brokers::default();
+    for &(id, rack) in racks {
+        brokers.register(id, (!rack.is_empty()).then_some(rack), Availability::Available);
+    }
+    brokers
+}
+
+/// Replicas and preferred leaders of each broker after a plan.
+fn counts(before: &[Placement], plan: &[Placement], racks: &Brokers) -> Vec<(usize, usize)> {
+    let mut after = before.to_vec();
+    for placement in plan {
+        after[placement.partition as usize] = placement.clone();
+    }
+    for placement in &after {
+        let brokers: BTreeSet<&i32> = placement.replicas.iter().collect();
+        assert_eq!(brokers.len(), placement.replicas.len(), "{placement:?}");
+    }
+    let count = |id: &i32| {
+        let held = after.iter().filter(|it| it.replicas.contains(id));
+        (held.clone().count(), held.filter(|it| it.replicas[0] == *id).count())
+    };
+    racks.available().map(|id| count(&id)).collect()
+}
+
+#[test]
+fn a_topic_is_placed_on_the_brokers_that_are_named() {
+    let before = partitions(&[&[1, 2], &[2, 3], &[4, 1]]);
+    let plan = place(&before, &[1, 2]);
+    let replicas: Vec<&[i32]> = plan.iter().map(|it| &it.replicas[..]).collect();
+    // The first partition already has its target assignment.
+    assert_eq!(replicas, [[2, 1], [1, 2]]);
+}
+
+#[test]
+fn a_drained_broker_has_nothing_and_nobody_else_loses_anything() {
+    let racks = racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    let before = partitions(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 3, 2], &[4, 2, 3]]);
+    let plan = drain(&before, &racks, &Sizes::new(), 1).unwrap();
+    assert_eq!(plan.len(), 4);
+    assert_eq!(plan[0].replicas, [4, 2, 3]);
+    assert_eq!(counts(&before, &plan, &racks)[0], (0, 0));
+    let mut three = racks;
+    three.exclude(4);
+    let error = drain(&before[..4], &three, &Sizes::new(), 1).unwrap_err().to_string();
+    assert!(error.contains("orders-0 has replication factor 3"), "{error}");
+}
+
+#[test]
+fn an_empty_broker_gets_its_share_of_replicas_and_leaders() {
+    let racks = racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    let before = partitions(&[&[1, 2, 3] as &[i32]; 8]);
+    let plan = balance(&before, &racks, &Sizes::new());
+    assert_eq!(counts(&before, &plan, &racks), [(6, 2); 4]);
+    // Broker 4 got two replicas from each other broker, and nothing else moved.
+    let newcomers = plan.iter().filter(|it| it.replicas.contains(&4)).count();
+    assert_eq!(newcomers, 6);
+}
+
+#[test]
+fn replicas_stay_in_different_racks() {
+    let racks = racks(&[(1, "a"), (2, "b"), (3, "a"), (4, "b")]);
+    let before = partitions(&[&[1, 2] as &[i32]; 6]);
+    for placement in balance(&before, &racks, &Sizes::new()) {
+        assert_eq!(racks.rack_count(&placement.replicas), 2, "{placement:?}");
+    }
+    assert_eq!(drain(&before[..1], &racks, &Sizes::new(), 1).unwrap()[0].replicas, [3, 2]);
+}
+
+#[test]
+fn replicas_that_share_a_rack_are_separated() {
+    let racks = racks(&[(1, "a"), (2, "a"), (3, "b")]);
+    let plan = balance(&partitions(&[&[1, 2]]), &racks, &Sizes::new());
+    assert!(plan[0].replicas.contains(&3), "{plan:?}");
+}
+
+#[test]
+fn a_new_broker_gets_its_share_of_each_topic_and_of_the_bytes() {
+    let racks = racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    for seed in 0..50 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let (mut before, mut sizes) = (Vec::new(), Sizes::new());
+        for (topic, count, megabytes) in [("clicks", 24, 900), ("empty", 50, 0), ("orders", 6, 400)]
+        {
+            for partition in 0..count {
+                let replicas = (0..3).map(|it| (partition + it) % 3 + 1).collect();
+                before.push(Placement { topic: topic.into(), partition, replicas });
+                sizes.insert((topic.into(), partition), random.random_range(0..=megabytes) << 20);
+            }
+        }
+        let mut after = before.clone();
+        for moved in balance(&before, &racks, &sizes) {
+            let at = after.iter().position(|it| it.name() == moved.name()).unwrap();
+            after[at] = moved;
+        }
+        let spread = |weight: &dyn Fn(&Placement) -> u64| {
+            let of = |id| after.iter().filter(|it| it.replicas.contains(&id)).map(weight).sum();
+            let totals: BTreeSet<u64> = (1..=4).map(of).collect();
+            (*totals.first().unwrap(), *totals.last().unwrap())
+        };
+        for topic in ["clicks", "empty", "orders"] {
+            let (fewest, most) = spread(&|it| u64::from(it.topic == topic));
+            assert!(most - fewest <= 1, "seed {seed}: {topic} has {fewest} to {most} replicas");
+        }
+        let (least, most) = spread(&|it| sizes[&it.name()]);
+        assert!(most * 10 <= least * 11, "seed {seed}: {least} to {most} bytes");
+        assert_eq!(balance(&after, &racks, &sizes), [], "seed {seed}: a second run moves nothing");
+    }
+}
+
+#[test]
+fn the_rack_of_a_cordoned_broker_counts() {
+    let mut brokers = racks(&[(1, "a"), (2, "b"), (3, "c"), (4, "c")]);
+    brokers.exclude(3);
+    let plan = balance(&partitions(&[&[1, 2, 3] as &[i32]; 6]), &brokers, &Sizes::new());
+    assert!(plan.iter().all(|it| !it.replicas.contains(&4)), "{plan:?}");
+}
+
+/// A random cluster, with brokers in every state and some that the planner does not know.
+#[derive(Debug, Default)]
+struct Cluster {
+    racks: BTreeMap<i32, Option<&'static str>>,
+    brokers: Brokers,
+    partitions: Vec<Placement>,
+    sizes: Sizes,
+}
+
+impl Cluster {
+    fn generate(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut cluster = Self::default();
+        let mut ids: Vec<i32> = (1..=random.random_range(4..=8_i32)).collect();
+        for &id in &ids {
+            let rack = [Some("a"), Some("b"), Some("c"), None][random.random_range(0..4_usize)];
+            cluster.racks.insert(id, rack);
+            let availability = match random.random_range(0..10_u8) {
+                0 => continue,
+                1 => Availability::Fenced,
+                2 | 3 => Availability::Excluded,
+                _ => Availability::Available,
+            };
+            cluster.brokers.register(id, rack, availability);
+        }
+        for partition in 0..12 {
+            ids.shuffle(&mut random);
+            let replicas = ids[..random.random_range(1..=4_usize)].to_vec();
+            let placement = Placement { topic: format!("t{}", partition % 2), partition, replicas };
+            cluster.sizes.insert(placement.name(), random.random_range(0..100_u64) << 20);
+            cluster.partitions.push(placement);
+        }
+        cluster
+    }
+
+    fn span(&self, replicas: &[i32]) -> usize {
+        BTreeSet::from_iter(replicas.iter().map(|id| self.racks[id])).len()
+    }
+
+    /// Checks what holds for every move, and returns the replicas before it.
+    fn check_move(&self, moved: &Placement) -> &[i32] {
+        let before = &self.partitions[moved.partition as usize].replicas;
+        assert_eq!(BTreeSet::from_iter(&moved.replicas).len(), before.len(), "{moved:?} {self:?}");
+        let is_allowed = |id: &i32| before.contains(id) || self.brokers.is_available(*id);
+        assert!(moved.replicas.iter().all(is_allowed), "{moved:?} {self:?}");
+        before
+    }
+}
+
+#[test]
+fn balancing_never_lowers_the_number_of_racks() {
+    let mut checked = 0;
+    for cluster in (0..500).map(Cluster::generate) {
+        for moved in balance(&cluster.partitions, &cluster.brokers, &cluster.sizes) {
+            let before = cluster.check_move(&moved);
+            assert!(cluster.span(&moved.replicas) >= cluster.span(before), "{moved:?} {cluster:?}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 300, "{checked}");
+}
+
+#[test]
+fn draining_reaches_as_many_racks_as_any_replacement() {
+    let mut checked = 0;
+    for cluster in (0..500).map(Cluster::generate) {
+        let plan = drain(&cluster.partitions, &cluster.brokers, &cluster.sizes, 1);
+        for moved in plan.unwrap_or_default() {
+            let before = cluster.check_move(&moved);
+            assert!(!moved.replicas.contains(&1), "{moved:?} {cluster:?}");
+            let staying: Vec<i32> = before.iter().copied().filter(|id| *id != 1).collect();
+            if staying.iter().all(|id| cluster.brokers.contains(*id)) {
+                let targets = cluster.brokers.available().filter(|id| !before.contains(id));
+                let best =
+                    targets.map(|id| cluster.span(&[staying.clone(), vec![id]].concat())).max();
+                assert_eq!(Some(cluster.span(&moved.replicas)), best, "{moved:?} {cluster:?}");
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 300, "{checked}");
+}
+
+#[test]
+fn a_new_partition_spans_as_many_racks_as_it_can() {
+    for seed in 0..500 {
+        let cluster = Cluster::generate(seed);
+        let usable =
+            cluster.brokers.iter().filter(|(_, it)| it.availability != Availability::Excluded);
+        let usable: Vec<i32> = usable.map(|(id, _)| id).collect();
+        let has_leader = cluster.brokers.available().next().is_some();
+        for factor in 1..=4 {
+            let placed = stripe(&cluster.brokers, seed, 0..10, factor);
+            assert_eq!(placed.is_ok(), has_leader && factor <= usable.len(), "{cluster:?}");
+            for replicas in placed.unwrap_or_default() {
+                let best = cluster.span(&usable).min(factor);
+                assert_eq!(cluster.span(&replicas), best, "{replicas:?} {cluster:?}");
+                assert!(replicas.iter().all(|id| usable.contains(id)), "{replicas:?} {cluster:?}");
+            }
+        }
+    }
+}
