@@ -221,6 +221,7 @@ impl Node {
             never = multiplexer.follow(&peers, &publication) => never,
             never = monitor.maintain() => never,
             never = monitor.follow_leader(&peers, &ports) => never,
+            never = monitor.report_to_voters(&peers) => never,
             never = ports.run(), if probes => never,
             never = audit(&*quorum, &publication, &store_guard) => never,
             never = standby.run() => never,

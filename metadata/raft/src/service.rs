@@ -23,7 +23,7 @@ use crate::messages::{
 use crate::peer::Links;
 use crate::snapshot::{Incoming, SnapshotFile};
 use crate::ticking::LeaderContact;
-use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig};
+use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig, Vote};
 use crate::warning_limiter::WarningLimiter;
 use crate::wire::{Receiver, message};
 
@@ -298,12 +298,36 @@ async fn handle_heartbeat(
         () = acknowledged => AppendEntriesResponse::Success,
     };
     match (response, prev_log_id) {
-        (AppendEntriesResponse::HigherVote(vote), _) => Ok(AppendReply::HigherVote(vote.into())),
+        (AppendEntriesResponse::HigherVote(own), _) => {
+            end_term_with_two_leaders(&raft, own, vote).await?;
+            Ok(AppendReply::HigherVote(own.into()))
+        }
         (AppendEntriesResponse::Conflict, Some(prev_log_id)) => {
             Ok(AppendReply::Conflict(prev_log_id.into()))
         }
         _ => Ok(AppendReply::Accepted(prev_log_id.map(Into::into))),
     }
+}
+
+/// Starts an election if this controller knows another leader for the term of a heartbeat.
+///
+/// That happens only if voters forgot their votes, as when they are restored from backups. Neither
+/// vote is higher, so openraft would ignore the leader until its term ends. In a new term this
+/// controller follows again, and the store identity check finds out whether the logs have diverged.
+async fn end_term_with_two_leaders(raft: &Raft, own: Vote, received: Vote) -> Result<(), Status> {
+    let (known, sender) = (own.leader_id, received.leader_id);
+    if !own.committed || known.term != sender.term || known.voted_for == sender.voted_for {
+        return Ok(());
+    }
+    tracing::warn!(
+        "Controllers {} and {} were both elected in term {}, so a voter has lost data or was \
+         restored from a backup; starting an election",
+        known.voted_for.id,
+        sender.voted_for.id,
+        known.term
+    );
+    // Without a pre-vote, which the voters would reject while they have a leader.
+    raft.trigger().elect(false).await.map_err(stopped)
 }
 
 /// Checks that the sender of a message is the controller that its token authenticates.

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Mutex;
+use futures::future::join_all;
+use tokio::sync::{Mutex, Notify};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use grpc::client::ControllerClient;
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
-use metadata::identity::{ConflictKind, frame};
+use metadata::identity::{ConflictKind, Mark, StoreState, check, digest, frame};
 use metadata::{ClusterImage, ControllerId, MetadataStore, codec};
 
 use super::checkpoint::{Checkpoint, CheckpointFile};
@@ -21,6 +22,8 @@ use crate::switch::StoreMultiplexer;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// A standby sends its mark to all voters if no leader has checked it for this long.
+const UNCHECKED_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct Monitor {
     guard: Arc<StoreGuard>,
@@ -28,6 +31,8 @@ pub(crate) struct Monitor {
     file: Option<CheckpointFile>,
     /// The checkpoint that is on disk, or `None` after a failed write.
     written: Mutex<Option<Checkpoint>>,
+    /// Notified when the leader has checked this controller's mark.
+    checked: Notify,
 }
 
 impl Monitor {
@@ -39,7 +44,13 @@ impl Monitor {
     ) -> Self {
         let checkpoint = file.as_ref().map(CheckpointFile::read).unwrap_or_default();
         guard.set_checkpoint(checkpoint.clone());
-        Self { guard, multiplexer, file, written: Mutex::new(Some(checkpoint)) }
+        Self {
+            guard,
+            multiplexer,
+            file,
+            written: Mutex::new(Some(checkpoint)),
+            checked: Notify::new(),
+        }
     }
 
     /// Updates and persists the checkpoint on a timer, so that no commit waits for that write.
@@ -106,6 +117,26 @@ impl Monitor {
         }
     }
 
+    /// Sends the mark to all voters while no leader checks it. A restored store can have a leader
+    /// that this controller never learns of, for example if the backup does not list it as a voter.
+    pub(crate) async fn report_to_voters(&self, peers: &Peers) -> ! {
+        let leadership = self.multiplexer.leadership();
+        loop {
+            let was_checked = timeout(UNCHECKED_MAX, self.checked.notified()).await.is_ok();
+            let is_leader = leadership.borrow().leader == Some(peers.me);
+            if was_checked || is_leader || self.guard.checkpoint().mark.is_none() {
+                continue;
+            }
+            // The responses are ignored, because they may describe another store.
+            let reports = peers.others().into_iter().map(|id| async move {
+                if let Ok(mut client) = peers.connect(id).await {
+                    self.report(&mut client, peers).await;
+                }
+            });
+            join_all(reports).await;
+        }
+    }
+
     /// Polls the leader until the connection fails, then returns after a backoff.
     async fn poll(&self, leader: ControllerId, peers: &Peers, ports: &BrokerPorts) {
         match peers.connect(leader).await {
@@ -140,15 +171,33 @@ impl Monitor {
         if !accepted && reply.store_conflict.is_none() {
             return;
         }
+        self.checked.notify_one();
         self.guard.set_conflict(reply.store_conflict);
         if let Ok((theirs, _)) = frame::decode::<Checkpoint>(&reply.store_checkpoint)
             && theirs.mark.is_some()
             && (accepted || theirs.rejected.is_some())
         {
-            self.guard.set_checkpoint(theirs);
+            let own = theirs.mark.as_ref().filter(|_| accepted).and_then(|it| self.diverged(it));
+            self.guard.set_checkpoint(Checkpoint { mark: own.or(theirs.mark), ..theirs });
         }
         if let Ok(brokers) = codec::decode_records(&reply.brokers) {
             ports.track(&ClusterImage::from_records(&brokers));
         }
+    }
+
+    /// The mark of this controller's replica of the store, if it has other contents than the
+    /// leader's at the same position. Raft does not notice that: it compares only terms and
+    /// indexes, and voters that were restored from backups use those a second time.
+    fn diverged(&self, leader: &Mark) -> Option<Mark> {
+        let store = self.multiplexer.home().quorum.store();
+        let epoch = store.leadership().borrow().epoch;
+        let position = leader.position;
+        let (_, image) =
+            store.recent().into_iter().find(|(offset, _)| *offset == position.offset)?;
+        if epoch != position.epoch || digest(&image) == leader.digest {
+            return None;
+        }
+        let conflict = check(leader, StoreState::new(position, &image)).err()?;
+        (!conflict.kind.is_unrelated()).then(|| Mark::of(position, &image))
     }
 }

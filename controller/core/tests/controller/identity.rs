@@ -6,7 +6,7 @@ use std::time::Duration;
 use grpc::auth::Credentials;
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
 use metadata::identity::{Mark, frame};
-use metadata::{Command, MetadataStore, Position, Uuid};
+use metadata::{Command, MetadataStore, Position, Record, Topic, Uuid};
 use tokio::time::{sleep, timeout};
 
 use crate::support::{CLUSTER, Ensemble, TestBroker, TestController, WAIT_TIMEOUT, create_topic};
@@ -94,6 +94,39 @@ async fn a_controller_that_only_missed_an_election_serves_when_it_is_elected_aga
     ensemble.elect(&controller);
     broker.submit(Command::Reconcile).await.unwrap();
     assert_eq!(describe(&controller, Some((1, &mark))).await.active_id, 101);
+}
+
+/// A second store for the same controllers, led by `leader`, with the same metadata at offset 1.
+async fn copy_of(ensemble: &Ensemble, leader: i32) -> Ensemble {
+    let copy = Ensemble { endpoints: ensemble.endpoints.clone(), ..Ensemble::new() };
+    let (_, image) = ensemble.store.load().await.unwrap();
+    copy.store.commit(copy.store.elect(leader), &image.records()).await.unwrap();
+    copy
+}
+
+#[tokio::test]
+async fn a_controller_that_knows_no_leader_stops_a_restored_store() {
+    let (ensemble, _newest, mut broker) = with_topic().await;
+    let backup = copy_of(&ensemble, 102).await;
+    broker.submit(create_topic("later", vec![1])).await.unwrap();
+    ensemble.store.depose();
+    let restored = backup.start(102).await;
+    assert!(halted(&restored).await.contains("reported by controller 101"));
+}
+
+#[tokio::test]
+async fn a_standby_whose_replica_has_diverged_stops_the_active_controller() {
+    let (ensemble, active, _broker) = with_topic().await;
+    let replica = copy_of(&ensemble, 101).await;
+    let Position { epoch, offset } = current_mark(&ensemble).await.position;
+    let other =
+        [Record::Topic(Topic { name: "other".into(), id: Uuid::from_u128(77), partitions: 0 })];
+    // Also covers the offset of the standby's registration.
+    for _ in 0..offset + 4 {
+        replica.store.commit(epoch, &other).await.unwrap();
+    }
+    let _standby = replica.start(102).await;
+    assert!(halted(&active).await.contains("reported by controller 102"));
 }
 
 #[tokio::test]

@@ -6,5 +6,6 @@ mod corruption;
 mod crash;
 mod faults;
 mod quorum;
+mod restore;
 mod support;
 mod voters;
