@@ -10,6 +10,7 @@ use serde_json::json;
 use tests::manual::{examples, missing_lines};
 use tests::{Cluster, Mode, Program, SHORT_TIMEOUTS, eventually, with_cluster, with_cluster_in};
 
+const BACKUP: &str = "docs/operations/backup.md";
 const RECOVERY: &str = "docs/operations/recovery.md";
 const STRAYS: &str = "docs/operations/strays.md";
 const RESTARTS: &str = "docs/operations/restarts.md";
@@ -183,6 +184,92 @@ fn restored_backup() {
         }
         runbook(cluster, RECOVERY, "Restored backup");
         verify_both_topics(cluster);
+    });
+}
+
+fn backup_runbook(cluster: &Cluster, heading: &str, variables: &[(&str, &str)]) {
+    let directory = cluster.folder().join("backup");
+    fs::create_dir_all(&directory).unwrap();
+    let mut variables = variables.to_vec();
+    variables.push(("BACKUP", directory.to_str().unwrap()));
+    follow(cluster, BACKUP, heading, cluster.mode, &variables);
+}
+
+#[test]
+fn offline_backup() {
+    with_cluster(&[SHORT_TIMEOUTS], |cluster| {
+        create_orders(cluster, &[]);
+        produce(cluster, "orders", 0, 0..10);
+        backup_runbook(cluster, "Offline backup", &[]);
+        produce(cluster, "orders", 0, 10..50);
+        backup_runbook(cluster, "Restoring an offline backup", &[]);
+        verify(cluster, "orders", 0, 10);
+        assert_eq!(cluster.json("mode status")["generation"], 1);
+    });
+}
+
+#[test]
+fn rolling_backup() {
+    with_cluster(&[SHORT_TIMEOUTS], |cluster| {
+        begin(cluster);
+        for id in 1..=3_u32 {
+            if id == 2 {
+                cluster.create_topic("later", 1, &[]);
+                produce(cluster, "later", 0, 0..20);
+            }
+            backup_runbook(cluster, "Rolling backup", &[("ID", id.to_string().as_str())]);
+            produce(cluster, "orders", 0, id * 10..id * 10 + 10);
+        }
+        backup_runbook(cluster, "Restoring a rolling backup", &[]);
+        if cluster.mode == Mode::ZooKeeper {
+            let connect =
+                property(cluster, CONTROLLERS[0], "server.properties", "zookeeper.connect");
+            let ensemble = connect.split('/').next().unwrap();
+            backup_runbook(cluster, "Returning to ZooKeeper", &[("ENSEMBLE", ensemble)]);
+        }
+        verify(cluster, "orders", 0, 30);
+        verify(cluster, "later", 0, 20);
+    });
+}
+
+/// The newest copy knows `first` as the leader of a term in which the older two elect `second`.
+#[test]
+fn backups_of_controllers_with_two_leaders_in_one_term() {
+    with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
+        begin(cluster);
+        let active = format!("controller {}", cluster.active_controller());
+        let newest = active.as_str();
+        let standbys: Vec<&str> = CONTROLLERS.into_iter().filter(|it| *it != newest).collect();
+        let (first, second) = (standbys[0], standbys[1]);
+        let servers = ["broker 1", "broker 2", "broker 3", first, second, newest];
+        for server in servers {
+            if server == newest {
+                each(cluster, "stop", &[newest]);
+                each(cluster, "start", &[newest]);
+                cluster.create_topic("later", 1, &[]);
+            } else if server == second {
+                // Its log must be longer than that of `first`.
+                cluster.json("topics alter orders --config retention.ms=987654321");
+            }
+            each(cluster, "stop", &[server]);
+            let (data, backup) = (path(cluster, server, "data"), path(cluster, server, "backup"));
+            Program::new("cp").words("-a").argument(data).argument(backup).success();
+            if server != second {
+                each(cluster, "start", &[server]);
+                cluster.wait_until_in_sync();
+            }
+        }
+        kill_all(cluster);
+        wipe(cluster, &servers);
+        for server in servers {
+            fs::rename(path(cluster, server, "backup"), path(cluster, server, "data")).unwrap();
+        }
+        each(cluster, "start --no-wait", &servers[..5]);
+        cluster.wait_until_in_sync();
+        each(cluster, "start --no-wait", &[newest]);
+        cluster.wait_for_status("the store is rejected", |it| it["store_problem"].is_string());
+        cluster.json("mode recover --yes");
+        verify(cluster, "orders", 0, 10);
     });
 }
 
