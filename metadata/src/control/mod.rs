@@ -32,7 +32,7 @@ use uuid::Uuid;
 
 pub use self::access::AlterClientQuota;
 pub use self::features::{Report, Server, UpdateFeatures, admit, confine};
-pub(crate) use self::placement::is_cordoned;
+pub(crate) use self::placement::brokers;
 pub use self::precondition::check_disruption;
 pub use self::state::Defaults;
 use self::state::State;

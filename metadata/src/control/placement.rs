@@ -39,7 +39,7 @@ pub(super) fn place(
     })
 }
 
-fn brokers(image: &ClusterImage) -> Brokers {
+pub(crate) fn brokers(image: &ClusterImage) -> Brokers {
     let mut brokers = Brokers::default();
     for broker in image.brokers.values() {
         let availability = match (broker.fenced, broker.in_controlled_shutdown) {
@@ -55,7 +55,7 @@ fn brokers(image: &ClusterImage) -> Brokers {
 
 /// Whether a broker must get no new replicas. Only `cordoned.log.dirs=*` counts, because the
 /// controller does not know the paths of the broker's log directories.
-pub(crate) fn is_cordoned(image: &ClusterImage, broker: BrokerId) -> bool {
+fn is_cordoned(image: &ClusterImage, broker: BrokerId) -> bool {
     let config = image.configs.get(&ConfigResource::Broker(broker));
     config.and_then(|it| it.get(CORDONED_LOG_DIRS)).is_some_and(|it| it == "*")
 }

@@ -1,9 +1,10 @@
 //! Chooses a replacement for each replica of a lost broker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use planner::Brokers;
 
 use super::{Obstacle, Usage};
-use crate::control::is_cordoned;
 use crate::{BrokerId, ClusterImage, Command, Partition};
 
 /// The next moves start when these are complete, with new reports of disk usage.
@@ -21,7 +22,7 @@ pub(super) fn plan(
     lost: BrokerId,
     usage: &BTreeMap<BrokerId, Usage>,
 ) -> Result<Vec<Command>, Obstacle> {
-    let mut candidates = Vec::new();
+    let (brokers, mut candidates) = (crate::control::brokers(image), Vec::new());
     for &id in image.brokers.keys().filter(|id| image.is_active(**id)) {
         let spare_bytes = usage.get(&id).ok_or(Obstacle::NoUsage(id))?.spare_bytes;
         // It is not known how much space another reassignment will still take.
@@ -30,7 +31,7 @@ pub(super) fn plan(
         }) {
             return Err(Obstacle::Reassigning(other.id.clone()));
         }
-        if !is_cordoned(image, id) {
+        if brokers.is_available(id) {
             let replicas = image.by_broker.get(&id).map_or(0, |it| it.len());
             candidates.push(Candidate { id, replicas, spare_bytes });
         }
@@ -41,7 +42,7 @@ pub(super) fn plan(
     let mut first_obstacle = None;
     let commands = partitions.into_iter().filter_map(|partition| {
         let replicas = size_of(image, partition, usage)
-            .and_then(|bytes| replace(image, partition, lost, bytes, &mut candidates));
+            .and_then(|bytes| replace(&brokers, partition, lost, bytes, &mut candidates));
         match replicas {
             Ok(it) => Some(Command::ReassignPartition {
                 partition: partition.id.clone(),
@@ -70,7 +71,7 @@ fn size_of(
 
 /// Returns the new replicas of a partition, and charges it to the chosen candidate.
 fn replace(
-    image: &ClusterImage,
+    brokers: &Brokers,
     partition: &Partition,
     lost: BrokerId,
     bytes: u64,
@@ -80,9 +81,7 @@ fn replace(
         return Err(Obstacle::Reassigning(partition.id.clone()));
     }
     let with = |new| partition.replicas.iter().map(move |it| if *it == lost { new } else { *it });
-    let racks_with = |new| {
-        BTreeSet::from_iter(with(new).filter_map(|it| image.brokers.get(&it)?.rack.as_ref())).len()
-    };
+    let racks_with = |new| brokers.rack_count(&Vec::from_iter(with(new)));
     let racks = racks_with(lost);
     let mut suitable = candidates
         .iter_mut()
