@@ -22,6 +22,9 @@ const PACKET_BYTES_MAX: usize = 0xf_ffff;
 const OVERHEAD_BYTES: usize = 1024;
 /// Maximum size of the changes of one transaction.
 pub(crate) const CHANGES_BYTES_MAX: usize = PACKET_BYTES_MAX - OVERHEAD_BYTES;
+/// The lease is renewed between transactions, and a packet full of deletions can take a busy server
+/// longer than the lease lasts.
+const CHUNK_CHANGES_MAX: usize = 1_000;
 
 /// An operation on one znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +150,7 @@ pub(crate) fn chunks(changes: Vec<Change>, limits: Limits<'_>) -> Vec<Vec<Change
     let (mut chunk, mut bytes) = (Vec::new(), 0);
     for change in changes {
         let len = change.encoded_len(limits.chroot);
-        if bytes + len > limits.bytes_max && !chunk.is_empty() {
+        if bytes + len > limits.bytes_max && !chunk.is_empty() || chunk.len() == CHUNK_CHANGES_MAX {
             chunks.push(std::mem::take(&mut chunk));
             bytes = 0;
         }

@@ -599,3 +599,10 @@ fn a_reassignment_that_the_controller_accepts_fits_into_a_transaction() {
     assert!(accepted(8_000));
     assert!(!accepted(PARTITIONS - 1));
 }
+
+#[test]
+fn a_long_cleanup_leaves_room_for_lease_renewals() {
+    let deletions = (0..2_500).map(|it| Change::Delete { path: format!("/{it}") }).collect();
+    let chunks = super::plan::chunks(deletions, Limits { chroot: "", bytes_max: usize::MAX });
+    assert_eq!(chunks.iter().map(Vec::len).collect::<Vec<_>>(), [1_000, 1_000, 500]);
+}

@@ -79,7 +79,7 @@ impl Server {
         let directory = self.directory.path().display();
         let options = self.java_options;
         let script = format!(
-            "java -Xmx128m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
+            "java -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
              -Dzookeeper.forceSync=no -cp /etc/zookeeper/conf:{JAR} \
              {options} org.apache.zookeeper.server.quorum.QuorumPeerMain {directory}/zoo.cfg & \
              read -r never; grep -q {directory}/zoo.cfg /proc/$!/cmdline && kill -9 $!"
