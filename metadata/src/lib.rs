@@ -21,7 +21,6 @@ pub mod deletion_proof;
 mod delta;
 pub mod features;
 mod fingerprint;
-pub mod healing;
 pub mod identity;
 mod image;
 mod levels;
@@ -40,7 +39,7 @@ pub mod unclean_recovery;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};
-pub use control::{Command, ControlError, Defaults, Outcome, decide};
+pub use control::{Command, ControlError, Defaults, Outcome, decide, healing};
 pub use features::FeatureLevels;
 pub use fingerprint::Fingerprint;
 pub use image::ClusterImage;

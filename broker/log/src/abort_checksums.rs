@@ -8,8 +8,7 @@ use std::path::Path;
 
 use crate::directory::Listing;
 use crate::disk::{self, StorageError};
-use crate::log::Log;
-use crate::segment::{Home, ScanError, Segment};
+use crate::segment::{Home, Segment};
 
 /// One line for each segment with aborted transactions, with the fields of [`Checksum`].
 const FILE_NAME: &str = "janus-txnindex-checksums";
@@ -85,38 +84,18 @@ impl AbortChecksums {
         Ok(())
     }
 
-    /// The offset before the first segment that is lost with its abort markers. No reader would
-    /// notice that loss in time, because the aborted records may be in earlier segments.
-    pub(crate) fn first_missing_segment(&self, log: &Log) -> Result<Option<i64>, StorageError> {
-        for checksum in self.0.iter().filter(|it| it.position_in(&log.segments).is_none()) {
-            let (offset, index) = (checksum.base_offset, log.segment_index(checksum.base_offset));
-            let previous = &log.segments[index];
-            if offset <= log.log_start_offset || !log.is_contiguous(index) {
-                continue;
-            }
-            // Compaction may have merged it into the previous segment.
-            let mut scan = previous.scan_to(&log.home, offset)?;
-            loop {
-                match scan.next_header() {
-                    Ok(Some((_, header))) if header.last_offset() >= offset => break,
-                    Ok(Some(_)) => {}
-                    Ok(None) | Err(ScanError::Corrupt { .. }) => return Ok(Some(offset - 1)),
-                    Err(ScanError::Storage(error)) => return Err(error),
-                }
-            }
-        }
-        Ok(None)
+    /// The base offsets of the segments that had aborted transactions and no longer exist.
+    pub(crate) fn absent(&self, segments: &[Segment]) -> impl Iterator<Item = i64> {
+        self.0.iter().filter(|it| it.position_in(segments).is_none()).map(|it| it.base_offset)
     }
-}
 
-impl Log {
     /// Updates the file if an index has changed. After an error, the next call tries again.
-    pub(crate) fn write_abort_checksums(&mut self) {
-        let current = AbortChecksums(self.segments.iter().filter_map(Checksum::of).collect());
-        if current != self.abort_checksums {
+    pub(crate) fn update(&mut self, directory: &Path, segments: &[Segment]) {
+        let current = Self(segments.iter().filter_map(Checksum::of).collect());
+        if current != *self {
             let text: String = current.0.iter().map(Checksum::line).collect();
-            match disk::write_unsynced(&self.home.directory.join(FILE_NAME), text.as_bytes()) {
-                Ok(()) => self.abort_checksums = current,
+            match disk::write_unsynced(&directory.join(FILE_NAME), text.as_bytes()) {
+                Ok(()) => *self = current,
                 Err(error) => {
                     tracing::warn!(%error, "failed to write the transaction index checksums")
                 }

@@ -341,6 +341,10 @@ impl Log {
         Ok(())
     }
 
+    pub(crate) fn write_abort_checksums(&mut self) {
+        self.abort_checksums.update(&self.home.directory, &self.segments);
+    }
+
     pub(crate) fn write_epochs(&mut self) -> Result<(), StorageError> {
         if self.epochs_unwritten {
             self.epochs.write(&self.home.directory)?;

@@ -198,7 +198,7 @@ impl Log {
         if !is_new {
             log.find_end(recovery, listing.snapshots())?;
             log.rebuild_abort_indexes(irreplaceable)?;
-            let missing = abort_checksums.first_missing_segment(&log)?;
+            let missing = log.first_missing_segment(&abort_checksums)?;
             log.first_corrupt_offset = log.first_corrupt_offset.into_iter().chain(missing).min();
         }
         log.check_recovery_point(recovery, now_ms)?;
@@ -271,6 +271,28 @@ impl Log {
             recovery.committed,
             snapshots,
         )
+    }
+
+    /// The offset before the first segment that is lost with its abort markers. No reader would
+    /// notice that loss in time, because the aborted records may be in earlier segments.
+    fn first_missing_segment(&self, checksums: &AbortChecksums) -> Result<Option<i64>, LogError> {
+        for offset in checksums.absent(&self.segments) {
+            let index = self.segment_index(offset);
+            if offset <= self.log_start_offset || !self.is_contiguous(index) {
+                continue;
+            }
+            // Compaction may have merged it into the previous segment.
+            let mut scan = self.segments[index].scan_to(&self.home, offset)?;
+            loop {
+                match scan.next_header() {
+                    Ok(Some((_, header))) if header.last_offset() >= offset => break,
+                    Ok(Some(_)) => {}
+                    Ok(None) | Err(ScanError::Corrupt { .. }) => return Ok(Some(offset - 1)),
+                    Err(ScanError::Storage(error)) => return Err(error.into()),
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Handles a log that ends below its checkpointed recovery point. Whole batches can be missing

@@ -11,6 +11,7 @@ mod broker;
 mod configs;
 mod election;
 mod features;
+pub mod healing;
 mod mode;
 mod partition;
 mod placement;
@@ -32,7 +33,6 @@ use uuid::Uuid;
 
 pub use self::access::AlterClientQuota;
 pub use self::features::{Report, Server, UpdateFeatures, admit, confine};
-pub(crate) use self::placement::brokers;
 pub use self::precondition::check_disruption;
 pub use self::state::Defaults;
 use self::state::State;

@@ -39,7 +39,7 @@ pub(super) fn place(
     })
 }
 
-pub(crate) fn brokers(image: &ClusterImage) -> Brokers {
+pub(super) fn brokers(image: &ClusterImage) -> Brokers {
     let mut brokers = Brokers::default();
     for broker in image.brokers.values() {
         let availability = match (broker.fenced, broker.in_controlled_shutdown) {

@@ -22,7 +22,7 @@ pub(super) fn plan(
     lost: BrokerId,
     usage: &BTreeMap<BrokerId, Usage>,
 ) -> Result<Vec<Command>, Obstacle> {
-    let (brokers, mut candidates) = (crate::control::brokers(image), Vec::new());
+    let (brokers, mut candidates) = (crate::control::placement::brokers(image), Vec::new());
     for &id in image.brokers.keys().filter(|id| image.is_active(**id)) {
         let spare_bytes = usage.get(&id).ok_or(Obstacle::NoUsage(id))?.spare_bytes;
         // It is not known how much space another reassignment will still take.
