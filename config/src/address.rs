@@ -3,9 +3,6 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use crate::Settings;
-use crate::key::{elements, parse_host_port};
-
 const ZOOKEEPER_PORT_DEFAULT: u16 = 2181;
 
 /// A value of `zookeeper.connect`: `HOST[:PORT],...[/CHROOT]`.
@@ -93,21 +90,28 @@ impl VoterAddress {
     }
 }
 
-impl Settings {
-    /// The entries of `controller.quorum.voters`.
-    pub fn voters(&self) -> Vec<VoterAddress> {
-        self.list("controller.quorum.voters").into_iter().filter_map(VoterAddress::parse).collect()
-    }
-
-    /// `zookeeper.connect`, if it is set.
-    pub fn connect_string(&self) -> Option<ConnectString> {
-        ConnectString::parse(self.string("zookeeper.connect")?).ok()
-    }
-}
-
 /// The addresses in a client's bootstrap list. As in Kafka, a prefix such as `PLAINTEXT://` is ignored.
 pub fn bootstrap_servers(list: &str) -> Vec<String> {
     elements(list).map(|it| it.split_once("://").map_or(it, |(_, rest)| rest).to_owned()).collect()
+}
+
+/// The elements of a list, trimmed. An empty value has none.
+pub(crate) fn elements(value: &str) -> impl Iterator<Item = &str> {
+    value.split(',').map(str::trim).filter(|it| !it.is_empty())
+}
+
+/// Parts `host:port`. An IPv6 address stands in brackets, which are taken off.
+pub fn parse_host_port(text: &str) -> Option<(&str, u16)> {
+    let (host, port) = text.rsplit_once(':')?;
+    let inner = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    let host = match inner {
+        Some(address) => address,
+        None if host.contains(':') => return None,
+        None => host,
+    };
+    let allowed = |it: char| it.is_ascii_alphanumeric() || "-._%:".contains(it);
+    let port = port.parse().ok()?;
+    host.chars().all(allowed).then_some((host, port))
 }
 
 /// `HOST:PORT`, with brackets around an IPv6 address.
@@ -128,6 +132,7 @@ pub fn is_loopback(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Settings;
 
     fn settings(line: &str) -> Settings {
         Settings::from_text(&format!("node.id=1\n{line}"), "file", &[]).unwrap()

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::LazyLock;
 
+pub(crate) use crate::address::elements;
+pub use crate::address::parse_host_port;
 use crate::address::{ConnectString, VoterAddress};
 use crate::keys;
 
@@ -395,25 +397,6 @@ pub(crate) fn parse_bool(value: &str) -> Option<bool> {
         _ if value.eq_ignore_ascii_case("false") => Some(false),
         _ => None,
     }
-}
-
-/// The elements of a list, trimmed. An empty value has none.
-pub(crate) fn elements(value: &str) -> impl Iterator<Item = &str> {
-    value.split(',').map(str::trim).filter(|it| !it.is_empty())
-}
-
-/// Parts `host:port`. An IPv6 address stands in brackets, which are taken off.
-pub fn parse_host_port(text: &str) -> Option<(&str, u16)> {
-    let (host, port) = text.rsplit_once(':')?;
-    let inner = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
-    let host = match inner {
-        Some(address) => address,
-        None if host.contains(':') => return None,
-        None => host,
-    };
-    let allowed = |it: char| it.is_ascii_alphanumeric() || "-._%:".contains(it);
-    let port = port.parse().ok()?;
-    host.chars().all(allowed).then_some((host, port))
 }
 
 fn are_throttled_replicas(value: &str) -> bool {

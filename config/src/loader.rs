@@ -460,12 +460,6 @@ fn without_secret(text: &str) -> String {
     }
 }
 
-/// `LOG_DIRS` is `log.dirs`; `__` stands for `_`, and `___` for `-`.
-pub(crate) fn name_of_variable(rest: &str) -> String {
-    let name = rest.to_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".");
-    name.replace('\0', "_")
-}
-
 /// Kafka passes these on: to one listener, or to a class that it loads.
 fn belongs_to_a_listener_or_plugin(name: &str) -> bool {
     ["listener.name.", "rsm.config.", "rlmm.config."]

@@ -3,28 +3,12 @@
 use std::sync::Arc;
 
 use crate::listener_keys::{ListenerValue, PREFIX, known_key};
-use crate::loader::{Loader, name_of_variable};
+use crate::loader::Loader;
+use crate::variable::{IMAGE_VARIABLES, name_of_variable};
 use crate::{
     ConfigError, Key, Listeners, METRICS_LISTENER, Origin, SecurityProtocol, Settings, Source,
     Usage, nearest, server_key, server_keys,
 };
-
-/// Variables, without `KAFKA_`, that the start scripts of Kafka's container images translate, and the
-/// keys to set instead.
-pub(crate) const IMAGE_VARIABLES: [(&str, &str); 12] = [
-    ("CERTIFICATE_PASSWORD", "ssl.keystore.password"),
-    ("CLIENT_PASSWORDS", "sasl.jaas.config"),
-    ("CLIENT_USERS", "sasl.jaas.config"),
-    ("CONTROLLER_PASSWORD", "janus.cluster.secret.file"),
-    ("INTER_BROKER_PASSWORD", "sasl.jaas.config"),
-    ("SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
-    ("SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
-    ("TLS_", "the ssl.* keys"),
-    ("ZOOKEEPER_PASSWORD", "janus.zookeeper.sasl.jaas.config"),
-    ("ZOOKEEPER_PROTOCOL", "zookeeper.ssl.client.enable or janus.zookeeper.sasl.jaas.config"),
-    ("ZOOKEEPER_TLS_", "the zookeeper.ssl.* keys"),
-    ("ZOOKEEPER_USER", "janus.zookeeper.sasl.jaas.config"),
-];
 
 /// A variable that is almost one of these keys was meant to set it.
 const SECURITY_KEY_PREFIXES: [&str; 12] = [

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use crate::address::{ConnectString, VoterAddress};
 use crate::key::{elements, parse_bool};
 use crate::listener_keys::{ListenerValue, is_per_listener, listener_key};
 use crate::loader::Loader;
@@ -241,6 +242,16 @@ impl Settings {
         let id = |text: &str| text.parse().expect("validated when it was loaded");
         let pairs = self.pairs("janus.peer.address.map");
         pairs.map(|(node, address)| (id(node), address.to_owned())).collect()
+    }
+
+    /// The entries of `controller.quorum.voters`.
+    pub fn voters(&self) -> Vec<VoterAddress> {
+        self.list("controller.quorum.voters").into_iter().filter_map(VoterAddress::parse).collect()
+    }
+
+    /// `zookeeper.connect`, if it is set.
+    pub fn connect_string(&self) -> Option<ConnectString> {
+        ConnectString::parse(self.string("zookeeper.connect")?).ok()
     }
 
     /// `janus.zookeeper.address.map`: where to reach a server of the ensemble, by the host and port

@@ -1,10 +1,25 @@
 //! What an environment variable means to a server.
 
 use crate::listener_keys::PREFIX;
-use crate::loader::name_of_variable;
-use crate::protection::IMAGE_VARIABLES;
 use crate::providers::is_provider_key;
 use crate::{nearest, server_key, server_keys};
+
+/// Variables, without `KAFKA_`, that the start scripts of Kafka's container images translate, and the
+/// keys to set instead.
+pub(crate) const IMAGE_VARIABLES: [(&str, &str); 12] = [
+    ("CERTIFICATE_PASSWORD", "ssl.keystore.password"),
+    ("CLIENT_PASSWORDS", "sasl.jaas.config"),
+    ("CLIENT_USERS", "sasl.jaas.config"),
+    ("CONTROLLER_PASSWORD", "janus.cluster.secret.file"),
+    ("INTER_BROKER_PASSWORD", "sasl.jaas.config"),
+    ("SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
+    ("SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
+    ("TLS_", "the ssl.* keys"),
+    ("ZOOKEEPER_PASSWORD", "janus.zookeeper.sasl.jaas.config"),
+    ("ZOOKEEPER_PROTOCOL", "zookeeper.ssl.client.enable or janus.zookeeper.sasl.jaas.config"),
+    ("ZOOKEEPER_TLS_", "the zookeeper.ssl.* keys"),
+    ("ZOOKEEPER_USER", "janus.zookeeper.sasl.jaas.config"),
+];
 
 /// The meaning of a variable's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,4 +51,10 @@ impl Variable {
             None => Self::Unrelated,
         }
     }
+}
+
+/// `LOG_DIRS` is `log.dirs`; `__` stands for `_`, and `___` for `-`.
+pub(crate) fn name_of_variable(rest: &str) -> String {
+    let name = rest.to_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".");
+    name.replace('\0', "_")
 }
