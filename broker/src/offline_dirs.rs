@@ -24,7 +24,17 @@ pub fn find(log_dirs: &[PathBuf]) -> Vec<PathBuf> {
         inherited.split(',').any(|it| directory.as_path() == Path::new(it))
             || reserve::probe(directory).is_err_and(|error| {
                 let errno = Errno::from_io_error(&error.source);
-                matches!(errno, Some(Errno::IO | Errno::ROFS | Errno::UCLEAN))
+                let is_unusable = matches!(errno, Some(Errno::IO | Errno::ROFS | Errno::UCLEAN));
+                if is_unusable {
+                    let advice = config::directory::access_advice(&error.source);
+                    let advice = advice.unwrap_or("repair or replace its disk");
+                    tracing::warn!(
+                        "cannot write to {}: {}; {advice}",
+                        directory.display(),
+                        error.source
+                    );
+                }
+                is_unusable
             })
     };
     let failed = log_dirs.iter().filter(|_| log_dirs.len() > 1).filter(has_failed);

@@ -177,7 +177,7 @@ impl Arguments {
             Command::Logs(it) => it.run(common).await,
             Command::CanStop(it) => it.run(common).await,
             Command::Roll(it) => it.run(common).await,
-            Command::Deploy(it) => it.run(common),
+            Command::Deploy(it) => it.run(common).await,
             Command::Adopt(it) => it.run(common).await,
             Command::Brokers(it) => it.run(common).await,
             Command::Topics(it) => it.run(common).await,

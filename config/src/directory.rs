@@ -186,6 +186,8 @@ pub enum DirectoryError {
     Replaced { path: PathBuf },
     #[error("{} cannot be used: {reason}; repair it, or restore it from a replica", path.display())]
     Unreadable { path: PathBuf, reason: String },
+    #[error("{} cannot be used: {reason}; {advice}", path.display())]
+    Inaccessible { path: PathBuf, reason: String, advice: &'static str },
 }
 
 /// Gives `directory` to a node of a cluster. It is created if it does not exist; its id is drawn by
@@ -199,7 +201,11 @@ pub fn format(
     let unreadable = |error: io::Error| unreadable(directory, error);
     refuse_kafka(directory)?;
     fs::create_dir_all(directory).map_err(unreadable)?;
-    let _lock = lock(directory)?;
+    // A running server holds the lock of a formatted directory, and another disk may be added.
+    let _lock = match lock(directory) {
+        Err(DirectoryError::Locked { .. }) if directory.join(META_PROPERTIES).exists() => None,
+        locked => Some(locked?),
+    };
     if let Some(meta) = read(directory)? {
         return Err(DirectoryError::AlreadyFormatted {
             path: directory.into(),
@@ -339,7 +345,26 @@ fn exclude_kafka(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError> {
 }
 
 pub(crate) fn unreadable(path: &Path, error: io::Error) -> DirectoryError {
-    DirectoryError::Unreadable { path: path.into(), reason: error.to_string() }
+    let (path, reason) = (path.into(), error.to_string());
+    match access_advice(&error) {
+        Some(advice) => DirectoryError::Inaccessible { path, reason, advice },
+        None => DirectoryError::Unreadable { path, reason },
+    }
+}
+
+/// What to do about an error that the host's setup can cause on an intact disk.
+pub fn access_advice(error: &io::Error) -> Option<&'static str> {
+    match error.kind() {
+        io::ErrorKind::ReadOnlyFilesystem => Some(
+            "under systemd, add the directory to ReadWritePaths of the unit; otherwise check the \
+             mount options, and the kernel's log for disk errors",
+        ),
+        io::ErrorKind::PermissionDenied => Some(
+            "make the server's user the owner of the directory and its files, for example with \
+             `chown -R janus:janus`",
+        ),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

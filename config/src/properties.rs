@@ -116,7 +116,7 @@ fn is_blank(character: char) -> bool {
 }
 
 /// An odd number of backslashes at the end: the last one escapes the line break.
-fn ends_with_escape(line: &str) -> bool {
+pub(crate) fn ends_with_escape(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 

@@ -160,7 +160,7 @@ pub(crate) fn synonyms(broker: &Settings, key: &Key) -> Vec<Synonym> {
 }
 
 /// `log.retention.hours=168` is `retention.ms=604800000`.
-fn in_units_of(key: &Key, synonym: &str, value: &str) -> String {
+pub(crate) fn in_units_of(key: &Key, synonym: &str, value: &str) -> String {
     let factor = match synonym {
         _ if !key.name.ends_with(".ms") => return value.to_string(),
         it if it.ends_with(".hours") => 3_600_000,

@@ -187,7 +187,9 @@ fn node(
 fn open_directory(settings: &Settings) -> Result<FormattedDirectory, Failure> {
     directory::open(&settings.metadata_log_dir(), settings.node_id(), None).map_err(|error| {
         match error {
-            DirectoryError::Unreadable { .. } => Failure::Runtime(error.into()),
+            DirectoryError::Unreadable { .. } | DirectoryError::Inaccessible { .. } => {
+                Failure::Runtime(error.into())
+            }
             _ => Failure::configuration(error),
         }
     })

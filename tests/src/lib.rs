@@ -32,6 +32,7 @@ pub use cluster::{
 };
 pub use machines::{
     FOURTH_MACHINE, Machines, host, with_bare_machines, with_machines, with_secured_machines,
+    with_secured_machines_in,
 };
 pub use program::{Background, Finished, Program, eventually, report, sized};
 pub use shared::Case;

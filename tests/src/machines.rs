@@ -51,9 +51,18 @@ const NETWORK: &str = "192.0.2";
 /// Where a machine gets its directory of the deployment.
 const COPIED: &str = "/srv/janus";
 
-/// Records the units that `start` enables, because the machines have no systemd.
-const SYSTEMCTL: &str =
-    "#!/bin/sh\n[ \"$1 ${2-}\" != 'enable --now' ] || echo \"$3\" >>/srv/enabled\n";
+/// Records its arguments for [`Machines::administer`], because the machines have no systemd.
+const SYSTEMCTL: &str = "#!/bin/sh\necho \"$*\" >>/srv/systemctl\n";
+
+/// `sh -c SANDBOX sh ROOT PATHS COMMAND...` leaves only these paths writable, like `ProtectSystem=strict`.
+/// Without paths, everything stays writable.
+const SANDBOX: &str = r#"
+root=$1
+for path in /tmp $2; do [ ! -e "$root$path" ] || mount --rbind "$root$path" "$root$path"; done
+[ -z "$2" ] || mount -o remount,bind,ro "$root"
+shift 2
+exec chroot "$root" "$@"
+"#;
 
 /// Runs a test on three machines in every mode, each time as the first process of namespaces of its
 /// own, which only root may make. `name` is the test's path in its binary.
@@ -64,6 +73,11 @@ pub fn with_machines(name: &str, test: impl FnOnce(&Machines)) {
 /// The same with TLS, SCRAM and ACLs. It starts in ZooKeeper mode, so that the cluster can switch both ways.
 pub fn with_secured_machines(name: &str, test: impl FnOnce(&Machines)) {
     run_in_modes(name, &[Mode::ZooKeeper], Setup::Secured, test);
+}
+
+/// The same, starting in this mode.
+pub fn with_secured_machines_in(mode: Mode, name: &str, test: impl FnOnce(&Machines)) {
+    run_in_modes(name, &[mode], Setup::Secured, test);
 }
 
 /// Three machines with the programs installed, but without configuration or servers.
@@ -84,7 +98,7 @@ fn run_in_modes(name: &str, modes: &[Mode], setup: Setup, test: impl FnOnce(&Mac
         let begin = Instant::now();
         let machines = Machines::start(mode, setup, PathBuf::from(folder));
         test(&machines);
-        logs::check(&machines.logs(), &[]);
+        logs::check(&machines.logs(), &machines.expected_errors.borrow());
         report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
         return;
     }
@@ -128,9 +142,12 @@ pub struct Machines {
     folder: PathBuf,
     secure: bool,
     servers: RefCell<BTreeMap<(usize, String), Child>>,
+    expected_errors: RefCell<Vec<&'static str>>,
 }
 
 impl Machines {
+    const UNITS: [&str; 3] = ["zookeeper", "janus-controller", "janus-broker"];
+
     /// Sets three machines up and starts all their servers.
     fn start(mode: Mode, setup: Setup, folder: PathBuf) -> Self {
         let secure = setup == Setup::Secured;
@@ -142,6 +159,7 @@ impl Machines {
             folder,
             secure,
             servers: RefCell::default(),
+            expected_errors: RefCell::default(),
         };
         machines.lay_the_network();
         if setup == Setup::Bare {
@@ -165,7 +183,8 @@ impl Machines {
         init.argument(self.deployment()).success();
     }
 
-    fn deployment(&self) -> PathBuf {
+    /// The directory that `janus deploy` writes.
+    pub fn deployment(&self) -> PathBuf {
         self.folder.join("deployment")
     }
 
@@ -177,23 +196,64 @@ impl Machines {
 
     /// Kills a machine's servers, and starts over with an empty file system.
     pub fn replace(&self, number: usize) {
-        for (_, mut child) in self.servers.borrow_mut().extract_if(.., |key, _| key.0 == number) {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        Self::UNITS.iter().for_each(|unit| self.kill_unit(number, unit));
         let wipe =
-            "rm -rf /etc/janus /var/lib/janus /var/lib/zookeeper/version-2 /etc/zookeeper/zoo.cfg";
-        self.shell(number, &format!("{wipe} /srv/enabled")).success();
+            "/etc/janus /var/lib/janus /disk1 /var/lib/zookeeper/version-2 /etc/zookeeper/zoo.cfg";
+        self.shell(number, &format!("rm -rf {wipe}")).success();
         self.install(number);
     }
 
     fn install(&self, number: usize) {
-        let (own, root) = (self.deployment().join("hosts").join(host(number)), self.root(number));
-        run(&format!("cp -aT {} {}{COPIED}", own.display(), root.display()));
-        self.follow(number, "start");
+        self.copy_files(number);
         self.follow(number, "sysctl");
-        let enabled = fs::read_to_string(root.join("srv/enabled")).unwrap();
-        enabled.lines().for_each(|unit| self.start_unit(number, unit));
+        self.follow(number, "start");
+    }
+
+    /// Replaces a machine's copy of its directory of the deployment.
+    pub fn copy_files(&self, number: usize) {
+        let (own, root) = (self.deployment().join("hosts").join(host(number)), self.root(number));
+        run(&format!("rm -rf {}{COPIED}", root.display()));
+        run(&format!("cp -aT {} {}{COPIED}", own.display(), root.display()));
+    }
+
+    /// Runs a script on a machine, and then carries out its `systemctl` commands.
+    pub fn administer(&self, number: usize, script: &str) {
+        let requests = self.root(number).join("srv/systemctl");
+        fs::write(&requests, "").unwrap();
+        self.shell(number, script).success();
+        for request in fs::read_to_string(requests).unwrap().lines() {
+            let (verb, arguments) = request.split_once(' ').unwrap_or_default();
+            for unit in arguments.split(' ').filter(|it| Self::UNITS.contains(it)) {
+                if matches!(verb, "stop" | "restart" | "disable") && self.is_running(number, unit) {
+                    self.stop_unit(number, unit);
+                }
+                if matches!(verb, "start" | "restart" | "enable") && !self.is_running(number, unit)
+                {
+                    self.start_unit(number, unit);
+                }
+            }
+        }
+    }
+
+    /// Whether the process of a unit exists.
+    pub fn is_running(&self, number: usize, unit: &str) -> bool {
+        let mut servers = self.servers.borrow_mut();
+        servers
+            .get_mut(&(number, unit.to_owned()))
+            .is_some_and(|it| it.try_wait().unwrap().is_none())
+    }
+
+    /// Kills a unit, if it runs.
+    pub fn kill_unit(&self, number: usize, unit: &str) {
+        if let Some(mut child) = self.servers.borrow_mut().remove(&(number, unit.to_owned())) {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+
+    /// Allows errors with this text in the servers' logs.
+    pub fn expect_error(&self, text: &'static str) {
+        self.expected_errors.borrow_mut().push(text);
     }
 
     /// Runs `janus roll`. `while_down` is called with each unit that is stopped.
@@ -274,6 +334,8 @@ impl Machines {
         let systemctl = root.join("usr/local/bin/systemctl");
         fs::write(&systemctl, SYSTEMCTL).unwrap();
         run(&format!("chmod 755 {}", systemctl.display()));
+        // Units start only after a script has ended, so it need not wait for them.
+        run(&format!("ln -sf /bin/true {}/usr/local/bin/sleep", root.display()));
     }
 
     /// Types the commands below `<!-- test: NAME -->` in the how-to.
@@ -284,7 +346,7 @@ impl Machines {
         let block = marked.and_then(|(_, rest)| rest.split_once("\n```"));
         let (commands, _) =
             block.unwrap_or_else(|| panic!("{} has no commands for {name}", path.display()));
-        self.shell(number, commands).success();
+        self.administer(number, commands);
     }
 
     /// Runs a script on a machine, in its directory of the deployment.
@@ -316,17 +378,41 @@ impl Machines {
     /// Starts a unit: its line, as its user, with what it says going to a file.
     pub fn start_unit(&self, number: usize, unit: &str) {
         let file = self.root(number).join(format!("etc/systemd/system/{unit}.service"));
-        let text = fs::read_to_string(file).unwrap();
+        let text = fs::read_to_string(&file).unwrap();
+        let drop_in = fs::read_to_string(file.with_extension("service.d").join("directories.conf"));
+        let drop_in = drop_in.unwrap_or_default();
+        let writable = drop_in
+            .lines()
+            .filter_map(|it| it.strip_prefix("ReadWritePaths=\"-")?.strip_suffix('"'));
         let setting = |key: &str| {
             let mut lines = text.lines();
             let value = lines.find_map(|line| line.strip_prefix(&format!("{key}=")));
             value.unwrap_or_else(|| panic!("{unit} has no {key}")).to_owned()
         };
+        let writable = match text.contains("ProtectSystem=strict") {
+            true => format!(
+                "/var/lib/{} {}",
+                setting("StateDirectory"),
+                Vec::from_iter(writable).join(" ")
+            ),
+            false => String::new(),
+        };
         let log = File::options().create(true).append(true).open(self.log(number, unit)).unwrap();
         let (user, group, line) = (setting("User"), setting("Group"), setting("ExecStart"));
         let child = Command::new("ip")
-            .args(["netns", "exec", &netns(number), "chroot"])
+            .args([
+                "netns",
+                "exec",
+                &netns(number),
+                "unshare",
+                "--mount",
+                "sh",
+                "-ec",
+                SANDBOX,
+                "sh",
+            ])
             .arg(self.root(number))
+            .arg(writable)
             .args(["setpriv", "--reuid", &user, "--regid", &group, "--init-groups"])
             .args(line.split_whitespace())
             .env_remove("RUST_LOG")
@@ -416,7 +502,8 @@ impl Machines {
         self.folder.join(MEMORY).join(netns(number)).join("root")
     }
 
-    fn log(&self, number: usize, unit: &str) -> PathBuf {
+    /// The file with the output of a unit.
+    pub fn log(&self, number: usize, unit: &str) -> PathBuf {
         self.folder.join(format!("{}-{unit}.log", netns(number)))
     }
 

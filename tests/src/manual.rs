@@ -84,7 +84,12 @@ pub struct Example {
     pub heading: String,
     /// The shell commands.
     pub commands: String,
-    shown: String,
+    /// Fenced with `machine`: in a deployed cluster, it runs as root on a server's machine.
+    pub is_for_machine: bool,
+    /// Fenced with `local`: it is for a cluster of `janus up`. A block without either word is for both.
+    pub is_for_local: bool,
+    /// The output that the page shows.
+    pub shown: String,
     is_repeatable: bool,
 }
 
@@ -92,12 +97,15 @@ pub struct Example {
 pub fn examples(page: &str) -> Vec<Example> {
     let mut examples: Vec<Example> = Vec::new();
     for Block { heading, info, code } in blocks(&read(page)) {
-        match (info.as_str(), examples.last_mut()) {
-            ("sh" | "sh eventually", _) => examples.push(Example {
+        let has = |word| info.split(' ').any(|it| it == word);
+        match (info.split(' ').next().unwrap_or_default(), examples.last_mut()) {
+            ("sh", _) => examples.push(Example {
                 heading,
                 commands: code,
                 shown: String::new(),
-                is_repeatable: info != "sh",
+                is_for_machine: has("machine"),
+                is_for_local: has("local"),
+                is_repeatable: has("eventually"),
             }),
             ("text", Some(last)) if last.heading == heading => last.shown += &code,
             _ => {}

@@ -33,17 +33,20 @@ pub(super) async fn create_topics(
         request.topics.iter().map(|it| &it.name).filter(|it| !seen.insert(*it)).cloned().collect();
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut submitted = Vec::new();
-    let mut commands = Vec::new();
     for topic in request.topics.iter().filter(|it| !duplicates.contains(&it.name)) {
         match command(topic, request.validate_only) {
-            Ok(command) => {
-                commands.push(Command::CreateTopic(command.clone()));
-                submitted.push(command);
-            }
+            Ok(command) => submitted.push(command),
             Err(error) => topics.push(error_result(&topic.name, &error)),
         }
     }
-    let outcomes = forward(&context, &commands, timeout).await;
+    let start = tokio::time::Instant::now();
+    let outcomes = match super::topic_defaults::apply(&context, &mut submitted, timeout).await {
+        Ok(()) => {
+            let commands = Vec::from_iter(submitted.iter().cloned().map(Command::CreateTopic));
+            forward(&context, &commands, timeout.saturating_sub(start.elapsed())).await
+        }
+        Err(error) => vec![Err(error.into()); submitted.len()],
+    };
     let image = context.broker.image();
     let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
     for (command, outcome) in submitted.iter().zip(outcomes) {
@@ -160,8 +163,8 @@ fn actual_counts(records: &[Record]) -> Option<(i32, i16)> {
     Some((partitions, factor))
 }
 
-/// Warns if a default in this broker's configuration had no effect. CreateTopics takes its defaults
-/// from the controller, as in KRaft.
+/// Warns if a default in this broker's configuration had no effect, because the controller sets
+/// another.
 fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &Settings) {
     let Some((partitions, factor)) =
         actual_counts(records).filter(|_| command.assignments.is_empty())

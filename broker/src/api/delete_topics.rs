@@ -10,7 +10,7 @@ use kafka::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use kafka::{ErrorCode, Str};
-use metadata::control::TopicSelector;
+use metadata::control::{DELETION_DISABLED, TopicSelector};
 use metadata::{ClusterImage, Command, ControlError, Record, Uuid};
 use mutants::Mutant;
 
@@ -29,11 +29,7 @@ pub(super) async fn delete_topics(
     let mut wanted = request.topics;
     wanted.extend(request.topic_names.into_iter().map(by_name));
     if !context.broker.settings.bool("delete.topic.enable") {
-        let error = if context.version < DISABLED_FROM {
-            ApiError::invalid_request("Topic deletion is disabled.")
-        } else {
-            ApiError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.")
-        };
+        let error = disabled(context.version);
         let responses = wanted.iter().map(|it| topic_result(it, Err(error.clone()))).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };
     }
@@ -64,9 +60,20 @@ pub(super) async fn delete_topics(
     let commands: Vec<Command> = known.iter().map(|(wanted, id)| command(wanted, *id)).collect();
     let outcomes = forward(&context, &commands, timeout).await;
     for ((wanted, id), outcome) in known.iter().zip(outcomes) {
+        let outcome = outcome.map_err(|error| match error.message == DELETION_DISABLED {
+            true => disabled(context.version),
+            false => error,
+        });
         responses.push(deleted(&image, wanted, *id, outcome));
     }
     DeleteTopicsResponse { responses, ..Default::default() }
+}
+
+fn disabled(version: i16) -> ApiError {
+    if version < DISABLED_FROM {
+        return ApiError::invalid_request(DELETION_DISABLED);
+    }
+    ApiError::new(ErrorCode::TopicDeletionDisabled, DELETION_DISABLED)
 }
 
 /// Returns the id of a requested topic, or `None` if no topic has the requested name.

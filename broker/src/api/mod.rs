@@ -57,6 +57,7 @@ mod sasl;
 mod scram_credentials;
 mod strays;
 mod throttling;
+mod topic_defaults;
 mod topics_on_demand;
 mod transactions;
 mod txn_offset_commit;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kafka::ErrorCode;
 use metadata::recovery::{RestoreTopic, Step, first_epoch};
-use metadata::{Command, Uuid};
+use metadata::{Command, ReplicaState, Uuid};
 use strays::{Report, StrayId, StraysRequest, StraysResponse};
 
 use super::Context;
@@ -32,9 +32,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
     };
     match request {
         StraysRequest::List => return blocking(context, |it| Ok(it.report())).await,
-        StraysRequest::Status => {
-            return blocking(context, |it| Ok(Report { strays: Vec::new(), ..it.report() })).await;
-        }
+        StraysRequest::Status => return status(context).await,
         StraysRequest::Delete(stray) => {
             if !context.broker.settings.bool("delete.topic.enable") {
                 return Err(ApiError::invalid_request(
@@ -76,6 +74,23 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
         }
     }
     Ok(Report::default())
+}
+
+async fn status(context: &Context) -> Result<Report, ApiError> {
+    let (image, me) = (context.broker.image(), context.broker.options.id);
+    blocking(context, move |commands| {
+        let mut report = Report { strays: Vec::new(), ..commands.report() };
+        let is_stopping = image.brokers.get(&me).is_some_and(|it| it.in_controlled_shutdown);
+        report.is_stopping = Some(is_stopping);
+        if !report.full_directories.is_empty() {
+            let led = image.partitions_on(me).filter(|it| it.leader == Some(me));
+            let read_only =
+                led.filter(|it| is_stopping || it.replica_state(me) == ReplicaState::ReadOnly);
+            report.read_only = read_only.map(|it| it.id.to_string()).collect();
+        }
+        Ok(report)
+    })
+    .await
 }
 
 /// Builds the command that restores a topic, with unlimited retention. The topic's configuration

@@ -146,6 +146,7 @@ async fn query(
             cluster_id: options.cluster_id.to_string(),
             seeks_active: true,
             report,
+            include_settings: false,
         });
         request.set_timeout(CALL_TIMEOUT);
         match client.describe_quorum(request).await {

@@ -168,6 +168,7 @@ impl Controller {
                     return Err(SubmitError::TimedOut);
                 };
                 let mut request = tonic::Request::new(grpc::DescribeQuorumRequest {
+                    include_settings: true,
                     cluster_id: self.cluster_id.to_string(),
                     ..Default::default()
                 });

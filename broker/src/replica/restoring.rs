@@ -37,7 +37,16 @@ impl StrayCommands<'_> {
         let mut corrupt: Vec<String> = corrupt.map(|it| it.id.to_string()).collect();
         corrupt.sort();
         let (broker_id, stray_count) = (Some(self.0.options().me), strays.len());
-        Report { broker_id, stray_count, strays, halted, offline, full_directories, corrupt }
+        Report {
+            broker_id,
+            stray_count,
+            strays,
+            halted,
+            offline,
+            full_directories,
+            corrupt,
+            ..Report::default()
+        }
     }
 
     pub fn delete(&self, id: &StrayId) -> Result<(), StrayCommandError> {

@@ -40,7 +40,7 @@ impl Storage {
         for path in settings.log_dirs() {
             if offline.contains(&path) {
                 tracing::error!(
-                    "log directory {} is offline; repair or replace its disk and restart this broker",
+                    "log directory {} is offline; fix the cause that is logged above, and restart this broker",
                     path.display()
                 );
                 continue;

@@ -22,6 +22,13 @@ pub struct Report {
     /// The partitions with corrupt records that no other replica has supplied.
     #[serde(default)]
     pub corrupt: Vec<String>,
+    /// Whether the broker is in a controlled shutdown, which Kafka's APIs do not show. Only in the
+    /// response to [`crate::StraysRequest::Status`], and not from release 0.2.0.
+    #[serde(default)]
+    pub is_stopping: Option<bool>,
+    /// The partitions that the broker leads with a read-only replica. Only in the same response.
+    #[serde(default)]
+    pub read_only: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,24 @@
 //! Strays and halted replicas, which only Janus brokers report.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail};
 use strays::{Report, StraysRequest};
 
-use crate::Connection;
+use crate::{CONNECT_TIMEOUT, Client, Connection};
+
+impl Client {
+    /// The broker, topic and partition of each replica without a usable log. Omits the brokers that
+    /// do not report them.
+    pub async fn offline_replicas(&self) -> BTreeSet<(i32, String, i32)> {
+        let requests = self.brokers.iter().map(|(id, address)| async move {
+            let mut connection = Connection::open(address, CONNECT_TIMEOUT).await.ok()?;
+            let offline = connection.strays(&StraysRequest::Status).await.ok()?.offline;
+            Some(Vec::from_iter(offline.into_iter().map(|it| (*id, it.topic, it.partition))))
+        });
+        futures::future::join_all(requests).await.into_iter().flatten().flatten().collect()
+    }
+}
 
 impl Connection {
     /// Sends a request and turns the broker's rejection into an error.

@@ -120,6 +120,7 @@ pub(super) async fn ask(
     let client = grpc::client::connect(endpoint, timeout, credentials.clone()).await;
     let mut client = client.map_err(|error| ControllerError::Unreachable(error.into()))?;
     let mut request = tonic::Request::new(DescribeQuorumRequest {
+        include_settings: true,
         cluster_id: cluster_id.to_owned(),
         ..Default::default()
     });

@@ -18,6 +18,8 @@ pub struct Status {
     pub reasons: Vec<Reason>,
     /// What `health` does not cover.
     pub unchecked: Vec<Unchecked>,
+    /// The servers whose settings were not compared. Settings do not affect `health`.
+    pub uncompared: Vec<Unchecked>,
     /// Why servers reject the metadata store, and what to do. Also listed in `problems`.
     pub store_problem: Option<String>,
     /// What healing does, or why it waits. `None` if it is off, or if no controller is active.

@@ -7,7 +7,7 @@ use cluster::{Probe, Role, ServerId, StopCheck};
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use super::status::{POLL_INTERVAL, probe};
+use super::status::{POLL_INTERVAL, ProbeOptions};
 use crate::arguments::Common;
 use crate::output::Format;
 use crate::{Told, Unknown};
@@ -30,6 +30,8 @@ pub(crate) struct CanStop {
     /// Accept an outage of what has no redundancy, such as a topic with one replica
     #[arg(long)]
     allow_downtime: bool,
+    #[command(flatten)]
+    options: ProbeOptions,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -46,7 +48,7 @@ impl CanStop {
             ServerRole::Controller => Role::Controller,
             ServerRole::Zookeeper => Role::ZooKeeper,
         };
-        let (server, mut probe) = (ServerId { role, id: self.id }, probe(common)?);
+        let (server, mut probe) = (ServerId { role, id: self.id }, self.options.probe(common)?);
         let wait_policy = common.wait_policy(&ProgressBar::hidden());
         let check = match self.wait {
             true => wait(&mut probe, server, self.allow_downtime, &wait_policy).await?,

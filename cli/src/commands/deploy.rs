@@ -1,11 +1,11 @@
 //! `janus deploy`: the files for a cluster on several machines.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use cluster::Mode;
-use cluster::deploy::{Deployment, Wanted};
+use cluster::deploy::{Changes, Deployment, Wanted};
 use serde_json::json;
 
 use crate::arguments::Common;
@@ -14,12 +14,14 @@ use crate::arguments::Common;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Deploy {
     Init(Init),
+    Update(Update),
+    Directories(Directories),
 }
 
 /// Write the configuration of every host, with a new cluster ID and secret
 ///
-/// Every host gets a broker. The first three also get a controller and, in ZooKeeper mode, a ZooKeeper server. To add
-/// brokers, run it again with more hosts at the end of the list. Files that exist are kept.
+/// Every host gets a broker. Three hosts, in different racks if possible, also get a controller and, in ZooKeeper mode, a
+/// ZooKeeper server. To add brokers, run it again with more hosts at the end of the list. Edits are kept.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  janus deploy init --hosts node1,node2,node3 --secure --out my-cluster"
@@ -42,38 +44,148 @@ pub(crate) struct Init {
     out: PathBuf,
 }
 
+/// Rewrite the files of all hosts after a change of settings, controllers or mode
+///
+/// It applies cluster.properties in the directory, and keeps the edits in the hosts' files. It does not change the
+/// running cluster: install the files with `./start --update` on each host.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  janus deploy update --out my-cluster\n  \
+    janus deploy update --controllers node2,node3,node4 --out my-cluster")]
+pub(crate) struct Update {
+    /// The hosts that run a controller; its ID is 100 plus the host's broker ID
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+    controllers: Option<Vec<String>>,
+    /// The hosts that run a ZooKeeper server
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+    ensemble: Option<Vec<String>>,
+    /// Remove the files of the ZooKeeper servers
+    #[arg(long, conflicts_with = "ensemble")]
+    no_ensemble: bool,
+    /// The mode that the cluster has switched to
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
+    /// The ensemble that it has switched to [default: the hosts of --ensemble, with the chroot /janus]
+    #[arg(long, value_name = "HOST:PORT,.../CHROOT")]
+    zookeeper: Option<String>,
+    /// The directory that `janus deploy init` wrote
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+}
+
+/// List the directories that a server writes to, for ReadWritePaths in its systemd unit
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus deploy directories /etc/janus/broker.properties")]
+pub(crate) struct Directories {
+    /// Server configuration file
+    #[arg(value_name = "FILE")]
+    config: PathBuf,
+}
+
 impl Deploy {
-    pub(crate) fn run(self, common: &Common) -> Result<()> {
-        let Self::Init(Init { hosts, racks, mode, secure, out }) = self;
-        let trimmed = |names: Vec<String>| names.iter().map(|it| it.trim().to_owned()).collect();
+    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        let (deployment, existed) = match self {
+            Self::Init(init) => {
+                let existed = init.out.join("hosts").exists();
+                (init.run(common)?, existed)
+            }
+            Self::Update(update) => (update.run(common)?, true),
+            Self::Directories(directories) => return directories.run(common),
+        };
+        let output = common.output();
+        deployment.warnings.iter().for_each(|warning| output.warn(warning));
+        if existed && common.names_bootstrap() {
+            let status = async {
+                common.install_credentials()?;
+                super::status::fetch(common).await
+            };
+            match status.await {
+                Ok(status) => deployment.differences(&status).iter().for_each(|it| output.warn(it)),
+                Err(error) => output.note(format!("not compared with the cluster: {error:#}")),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Init {
+    fn run(self, common: &Common) -> Result<Deployment> {
+        let Self { hosts, racks, mode, secure, out } = self;
         let wanted = Wanted { hosts: trimmed(hosts), racks: trimmed(racks), mode, secure };
         let deployment = Deployment::write(&out, wanted)?;
         let out = std::path::absolute(out)?;
-        let hosts = deployment.hosts.iter().map(|it| {
-            json!({ "host": it.name, "directory": out.join("hosts").join(&it.name).display().to_string() })
-        });
-        let document = json!({
-            "cluster_id": deployment.cluster_id,
-            "mode": deployment.mode,
-            "bootstrap": deployment.bootstrap(),
-            "hosts": hosts.collect::<Vec<_>>(),
-        });
-        let (output, out) = (common.output(), out.display());
-        output.say(&document, || {
+        common.output().say(&document(&deployment, &out), || {
+            let out = out.display();
             let login = format!(" --command-config {out}/client.properties");
             format!(
                 "cluster {} in {} mode\n\
+                 Controllers:  {}\n\
+                 Settings:     edit {out}/cluster.properties, and run `janus deploy update --out {out}`\n\
                  On each host: install Janus, copy {out}/hosts/HOST, and run its ./start as root\n\
                  Then:         janus status --wait --bootstrap {} --secret-file {out}/secret{}",
                 deployment.cluster_id,
                 deployment.mode,
+                deployment.voters(),
                 deployment.bootstrap(),
                 if deployment.secure { &login } else { "" }
             )
         })?;
-        if deployment.controllers == 1 {
-            output.warn("a cluster that starts with fewer than three hosts does not tolerate the loss of one");
-        }
-        Ok(())
+        Ok(deployment)
     }
+}
+
+impl Update {
+    fn run(self, common: &Common) -> Result<Deployment> {
+        let changes = Changes {
+            controller_hosts: self.controllers.map(trimmed),
+            ensemble_hosts: self.ensemble.map(trimmed).or(self.no_ensemble.then(Vec::new)),
+            mode: self.mode,
+            zookeeper_connect: self.zookeeper,
+        };
+        let deployment = Deployment::update(&self.out, changes)?;
+        let out = std::path::absolute(self.out)?;
+        common.output().say(&document(&deployment, &out), || {
+            match &deployment.changed_hosts[..] {
+                [] => "the files of all hosts are up to date".to_owned(),
+                hosts => format!(
+                    "changed the files of {}\n\
+                 On each of them: copy {}/hosts/HOST, and run its ./start --update as root",
+                    hosts.join(", "),
+                    out.display()
+                ),
+            }
+        })?;
+        Ok(deployment)
+    }
+}
+
+impl Directories {
+    fn run(self, common: &Common) -> Result<()> {
+        let settings = cluster::format::load(&self.config)?;
+        let data = cluster::format::directories(&settings);
+        let mut paths = Vec::from_iter(data.iter().map(|it| it.display().to_string()));
+        paths
+            .extend(settings.string("janus.log.dir").filter(|it| !it.is_empty()).map(String::from));
+        Ok(common.output().say(&paths, || paths.join("\n"))?)
+    }
+}
+
+fn trimmed(names: Vec<String>) -> Vec<String> {
+    names.iter().map(|it| it.trim().to_owned()).collect()
+}
+
+fn document(deployment: &Deployment, out: &Path) -> serde_json::Value {
+    let hosts = deployment.hosts.iter().map(|it| {
+        json!({
+            "host": it.name,
+            "directory": out.join("hosts").join(&it.name).display().to_string(),
+            "changed": deployment.changed_hosts.contains(&it.name),
+        })
+    });
+    json!({
+        "cluster_id": deployment.cluster_id,
+        "mode": deployment.mode,
+        "bootstrap": deployment.bootstrap(),
+        "controllers": deployment.voters(),
+        "hosts": hosts.collect::<Vec<_>>(),
+    })
 }

@@ -40,7 +40,7 @@ pub(super) struct RecoverOptions {
     #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', value_parser = parse_voter)]
     controllers: Vec<(i32, String)>,
     /// The cluster.id in any server's meta.properties
-    #[arg(long, value_name = "ID", requires = "controllers")]
+    #[arg(long, value_name = "ID", requires = "controllers", allow_hyphen_values = true)]
     cluster_id: Option<String>,
 }
 
@@ -70,6 +70,9 @@ pub(super) async fn recover(common: &Common, flags: RecoverOptions) -> Result<()
              records from consumers; `janus status` lists them: replace the brokers, or lower that setting",
         );
     }
+    if !report.given_up.is_empty() && report.voters.len() < 3 {
+        output.note("the quorum tolerates no failure until it has three voters");
+    }
     for id in &report.given_up {
         let endpoint = &cluster.controllers[id];
         output.note(format!(
@@ -83,17 +86,30 @@ async fn find(common: &Common, flags: &RecoverOptions, export: Option<&Export>) 
     if flags.controllers.is_empty() {
         let controllers = Controllers::find(common).await;
         return Ok(controllers
-            .context("find the controllers (or list them with --controllers)")?
+            .context(
+                "find the controllers (or pass --controllers ID@HOST:PORT,... and --cluster-id ID)",
+            )?
             .cluster());
     }
     let exported = export.and_then(|it| it.image.cluster_id.as_deref());
     let cluster_id = flags.cluster_id.as_deref().or(exported);
-    let cluster_id =
-        cluster_id.ok_or_else(|| Usage::new("--controllers needs --cluster-id or --from"))?;
-    let secret = common.secret()?.ok_or_else(|| Usage::new("--controllers needs --secret-file"))?;
+    let cluster_id = cluster_id.ok_or_else(|| {
+        Usage::new(
+            "--controllers needs --cluster-id or --from; the ID is in any server's meta.properties",
+        )
+    })?;
+    let credentials = match common.secret()? {
+        Some(secret) => tool_credentials(&secret, cluster_id),
+        None => {
+            let local = common.local()?;
+            local
+                .ok_or_else(|| Usage::new("--controllers needs --secret-file"))?
+                .credentials(cluster_id)?
+        }
+    };
     Ok(Cluster {
         cluster_id: cluster_id.to_owned(),
-        credentials: tool_credentials(&secret, cluster_id),
+        credentials,
         controllers: flags.controllers.iter().cloned().collect(),
     })
 }
@@ -168,6 +184,13 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
             it.name
         ));
     }
+    if plan.copies.iter().any(|it| it.status == "chosen" && it.name == "logs") {
+        lines.push(
+            "WARNING: the logs have no users, ACLs or quotas, so all SCRAM logins will fail; read \"If no copy is \
+             left\" in docs/operations/recovery.md first"
+                .into(),
+        );
+    }
     for it in &plan.restored_topics {
         let configuration = match &it.configuration_from {
             Some(copy) => format!("the configuration in copy {copy}"),
@@ -188,7 +211,12 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
     }
     for it in plan.omitted_access.iter().take(NAMED_MAX) {
         let (subject, copy) = (it.subject.escape_debug(), &it.copy);
-        lines.push(format!("WARNING: copy {copy} has a change to {subject} that is not applied; check it and repeat any revocation"));
+        let is_superseded =
+            plan.copies.iter().any(|it| it.name == *copy && it.status == "superseded");
+        lines.push(match is_superseded {
+            true => format!("copy {copy} from before an earlier recovery differs in {subject}; unless you changed that since, repeat any revocation"),
+            false => format!("WARNING: copy {copy} has a change to {subject} that is not applied; check it and repeat any revocation"),
+        });
     }
     if plan.omitted_access.len() > NAMED_MAX {
         lines.push("WARNING: more users and ACLs differ; --dry-run -o json lists all".into());

@@ -7,9 +7,10 @@ use clap::Args;
 use indicatif::{HumanBytes, ProgressBar};
 use serde::Serialize;
 
-use crate::Told;
+use super::voters::parse_voter;
 use crate::arguments::Common;
 use crate::output::{Format, Table};
+use crate::{Told, Usage};
 use client::words::plural;
 use cluster::{Health, Probe, Status};
 
@@ -29,13 +30,45 @@ pub(crate) struct StatusCommand {
     /// Wait until the cluster is healthy; the exit status is 1 if it is not after --timeout
     #[arg(long)]
     wait: bool,
+    /// The controllers of a remote cluster, if no broker can name them; needs --secret-file
+    #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', value_parser = parse_voter, requires = "cluster_id")]
+    controllers: Vec<(i32, String)>,
+    /// The cluster.id in any server's meta.properties
+    #[arg(long, value_name = "ID", requires = "controllers", allow_hyphen_values = true)]
+    cluster_id: Option<String>,
+    #[command(flatten)]
+    options: ProbeOptions,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ProbeOptions {
+    /// How long each server may take to respond, including TLS and the login [default: 1500]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=30_000))]
+    response_timeout_ms: Option<u64>,
+}
+
+impl ProbeOptions {
+    pub(super) fn probe(&self, common: &Common) -> Result<Probe> {
+        let probe = probe(common)?;
+        Ok(match self.response_timeout_ms {
+            Some(ms) => probe.with_response_timeout(Duration::from_millis(ms)),
+            None => probe,
+        })
+    }
 }
 
 impl StatusCommand {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
         let (mut probe, mut wait) =
-            (probe(common)?, common.wait_policy(&ProgressBar::hidden()).wait());
+            (self.options.probe(common)?, common.wait_policy(&ProgressBar::hidden()).wait());
+        if let Some(cluster_id) = self.cluster_id {
+            if common.local()?.is_none() && common.secret()?.is_none() {
+                return Err(Usage::new("--controllers needs --secret-file").into());
+            }
+            let addresses = self.controllers.into_iter().map(|(_, address)| address);
+            probe = probe.with_controllers(cluster_id, addresses.collect());
+        }
         let mut status = probe.status().await?;
         while self.wait && status.health != Health::Healthy {
             if wait.still_waiting(status.problems.first().map_or("", String::as_str)).is_err() {
@@ -56,7 +89,11 @@ impl StatusCommand {
         }
         if output.format == Format::Plain {
             status.problems.iter().for_each(|problem| output.note(problem));
-            status.unchecked.iter().for_each(|item| output.note(item.to_string()));
+            status
+                .unchecked
+                .iter()
+                .chain(&status.uncompared)
+                .for_each(|item| output.note(item.to_string()));
         }
         output.show(&status, || table(&status))?;
         if let Some(advice) = status.features.as_ref().and_then(|it| it.advice())
@@ -149,8 +186,12 @@ fn title(status: &Status) -> String {
         }
         health => format!("{}: {}", word(&health), status.problems.join("\n  also: ")),
     };
-    let unchecked: String =
-        status.unchecked.iter().map(|it| ["\n  note: ", &it.to_string()].concat()).collect();
+    let unchecked: String = status
+        .unchecked
+        .iter()
+        .chain(&status.uncompared)
+        .map(|it| ["\n  note: ", &it.to_string()].concat())
+        .collect();
     let mode = status.mode.as_deref().unwrap_or("-");
     let generation = optional(status.generation);
     let builds =

@@ -45,8 +45,8 @@ table! {
     "request.timeout.ms": int = "30000", both, unused;
     /// Whether a topic is created automatically when a client requests one that does not exist.
     "auto.create.topics.enable": boolean = "true", broker;
-    /// Whether clients can delete topics.
-    "delete.topic.enable": boolean = "true", broker;
+    /// Whether clients can delete topics. Both the broker and the active controller must allow it.
+    "delete.topic.enable": boolean = "true", both;
     /// Whether the controller periodically moves leadership back to preferred replicas.
     "auto.leader.rebalance.enable": boolean = "true", controller;
     /// Interval between checks for leader imbalance.

@@ -158,6 +158,11 @@ impl Node {
             rejected_brokers: RejectedBrokers::new(session_timeout),
             broker_lookups: BrokerLookups::new(session_timeout),
             access: AccessControl::new(options.access.clone(), options.defaults.clone()),
+            settings: Vec::from_iter(options.defaults.reported.iter().map(|it| grpc::Setting {
+                key: it.key.into(),
+                value: it.value.clone(),
+                is_default: it.is_default,
+            })),
             collection: Collection::new(options.defaults.unclean_recovery_timeout),
         };
         let guard = Guard::new(secret.clone(), &cluster_id);

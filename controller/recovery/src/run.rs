@@ -305,7 +305,7 @@ impl<O: Operator> Recovery<'_, O> {
                 _ if !plan.replaces_store => "no metadata: the store was kept",
                 Origin::Broker => "metadata changes that no responding broker had received",
                 Origin::Logs => {
-                    "all dynamic configuration, and the logs of brokers that were not running"
+                    "all dynamic configuration, users, ACLs and quotas, and the logs of brokers that were not running"
                 }
                 Origin::Export => "metadata changes since the export was made",
                 _ => "metadata changes that only lost or silent servers had",

@@ -146,6 +146,15 @@ fn topics_and_partitions_found_only_on_disk_are_restored() {
 }
 
 #[test]
+fn internal_topics_are_restored_as_compacted() {
+    for name in ["__consumer_offsets", "__transaction_state"] {
+        let plan = plan([of_broker(1, 9, &[ORDERS], &[(ORDERS, 0), ((name, 3), 0)])]);
+        let configs = &plan.image.configs[&ConfigResource::Topic(name.into())];
+        assert_eq!(configs["cleanup.policy"], "compact");
+    }
+}
+
+#[test]
 fn without_any_copy_the_topics_are_rebuilt_from_the_logs_on_request() {
     let logs = Some(report(1, &[(ORDERS, 0, LogState::Unopened)]));
     let broker = ImageCopy { logs, ..copy(Origin::Broker, 1, 0, ClusterImage::default()) };

@@ -211,7 +211,8 @@ fn restore(
         Some(image) => configs_of(image, name),
         None => {
             // The cluster's defaults might delete what the topic's own configuration kept.
-            let policy = if &**name == "__consumer_offsets" { "compact" } else { "delete" };
+            let is_internal = matches!(&**name, "__consumer_offsets" | "__transaction_state");
+            let policy = if is_internal { "compact" } else { "delete" };
             let configs =
                 [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
             configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()

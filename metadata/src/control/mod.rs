@@ -44,6 +44,10 @@ use crate::{
     ReplicaState, TopicPartition, UserCredential,
 };
 
+/// The [`ControlError::PolicyViolation`] for `delete.topic.enable=false`. Brokers of earlier releases
+/// could not decode a new variant.
+pub const DELETION_DISABLED: &str = "Topic deletion is disabled.";
+
 /// A request to the controller to change the metadata. Commands are sent over gRPC, so variants are
 /// only ever appended, as for records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

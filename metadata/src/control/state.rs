@@ -21,6 +21,9 @@ pub struct Defaults {
     /// Zero disables [`crate::unclean_recovery`].
     pub unclean_recovery_timeout: Duration,
     pub healing: crate::healing::Options,
+    pub delete_topic_enable: bool,
+    /// What brokers and tools compare with other servers' settings.
+    pub reported: Arc<[config::compared::Reported]>,
 }
 
 impl Defaults {
@@ -34,6 +37,8 @@ impl Defaults {
             unclean_leader_election: settings.bool(UNCLEAN_LEADER_ELECTION),
             elr_enabled: true,
             healing: crate::healing::Options::new(settings),
+            delete_topic_enable: settings.bool("delete.topic.enable"),
+            reported: config::compared::of_controller(settings).into(),
             unclean_recovery_timeout: Duration::from_millis(
                 settings.i32("janus.unclean.recovery.timeout.ms").unsigned_abs().into(),
             ),

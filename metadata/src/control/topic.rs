@@ -65,6 +65,9 @@ pub(super) fn create(state: State<'_>, request: &CreateTopic) -> Outcome {
 
 /// Deletes a topic, its partitions and its configuration.
 pub(super) fn delete(state: State<'_>, topic: &TopicSelector) -> Outcome {
+    if !state.defaults.delete_topic_enable {
+        return Err(ControlError::PolicyViolation(super::DELETION_DISABLED.into()));
+    }
     let name = match topic {
         TopicSelector::Name(name) => {
             let found = state.image.topics.get(name).map(|it| it.name.clone());

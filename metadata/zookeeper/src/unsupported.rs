@@ -115,7 +115,7 @@ pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Erro
         }
     }
     for (kind, path) in MARKERS {
-        if read(client, path).await?.is_some() {
+        if read(client, path).await?.is_some_and(|data| is_in_progress(&data)) {
             found.insert(kind, path.to_owned());
         }
     }
@@ -138,6 +138,15 @@ pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Erro
         }
     }
     Ok(found)
+}
+
+/// Whether a marker znode describes any work. `zookeeper-security-migration` creates `/migration`
+/// without data (KAFKA-19480), and a reassignment may list no partition.
+fn is_in_progress(data: &[u8]) -> bool {
+    match serde_json::from_slice::<serde_json::Value>(data) {
+        Ok(marker) => !marker["partitions"].as_array().is_some_and(Vec::is_empty),
+        Err(_) => !data.trim_ascii().is_empty(),
+    }
 }
 
 /// Returns the path and its config entries, which may be empty: intermediate znodes have no data,

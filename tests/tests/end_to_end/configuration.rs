@@ -116,6 +116,37 @@ fn properties(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+fn settings_in_the_files_of_one_role_apply_and_status_names_the_difference() {
+    with_cluster(&["--brokers 1", "--controllers 1"], |cluster| {
+        let add = |server: &str, line: &str| {
+            let path = cluster.data().join(server.replace(' ', "-")).join("server.properties");
+            let text = std::fs::read_to_string(&path).unwrap();
+            std::fs::write(path, format!("{text}{line}\n")).unwrap();
+            cluster.json(&format!("stop {server}"));
+            cluster.json(&format!("start {server}"));
+        };
+        let partitions = |topic: &str| {
+            cluster.json(&format!("topics create {topic}"));
+            let described = cluster.json(&format!("topics describe {topic}"));
+            described[0]["partitions"].as_array().unwrap().len()
+        };
+        add("broker 1", "num.partitions=12");
+        assert_eq!(partitions("first"), 12);
+        add("controller 101", "num.partitions=2\ndelete.topic.enable=false");
+        assert_eq!(partitions("second"), 2);
+        let error = cluster.janus("topics delete first --yes").run().failure(1);
+        assert!(error.contains("TOPIC_DELETION_DISABLED"), "{error}");
+        let problems =
+            cluster.json("status --wait --response-timeout-ms 30000")["problems"].to_string();
+        for expected in
+            ["false on controller 101, but true on broker 1", "12 on broker 1, but 2 on"]
+        {
+            assert!(problems.contains(expected), "{problems}");
+        }
+    });
+}
+
+#[test]
 fn files_of_a_local_cluster_have_no_mistake_and_no_warning() {
     with_cluster(&["num.partitions=2"], |cluster| {
         let found = properties(&cluster.data());

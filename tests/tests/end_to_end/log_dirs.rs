@@ -249,6 +249,11 @@ fn as_root_a_cluster_whose_disks_are_all_full_serves_reads_and_deletions() {
             let status = cluster.status();
             status["brokers"].as_array()?.iter().all(|it| it["state"] != "running").then_some(())
         });
+        eventually("status names the cause without the secret", || {
+            let status = tests::janus(&format!("status --bootstrap {}", cluster.bootstrap)).run();
+            let expected = ["no broker is serving", "rejects writes to", "out of disk space"];
+            expected.iter().all(|it| status.stderr.contains(it)).then(|| status.failure(1))
+        });
         let read = || cluster.kcat("-C -t orders -o beginning -e -q").success();
         assert!(read() == written);
 

@@ -1,6 +1,9 @@
 //! Three machines as `docs/operations/deployment.md` sets them up. One of them, with everything on it, is cut
 //! off: no port refuses, so only sessions tell.
 
+mod changes;
+mod incidents;
+
 use std::fs;
 use std::net::TcpStream;
 

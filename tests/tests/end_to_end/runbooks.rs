@@ -33,16 +33,27 @@ fn follow(
 ) -> String {
     let variable = |name| std::env::var(name).unwrap();
     let cluster_id = property(cluster, "broker 3", "data/meta.properties", "cluster.id");
+    let voters = [1, 2, 3].map(|number| {
+        let listener = property(cluster, CONTROLLERS[number - 1], "server.properties", "listeners");
+        (
+            format!("10{number}@kafka{number}.example:9093"),
+            listener.replace("CONTROLLER://", &format!("10{number}@")),
+        )
+    });
     let shell = || {
         let shell = Program::new("bash")
             .variable("PATH", &format!("{}:{}", variable("JANUS_BIN_DIR"), variable("PATH")))
             .variable("JANUS_BOOTSTRAP", "")
             .variable("JANUS_DATA", cluster.data().to_str().unwrap())
+            .variable("CONTROLLERS", &voters.clone().map(|it| it.1).join(","))
             .variable("CLUSTER_ID", &cluster_id);
         variables.iter().fold(shell, |shell, (name, value)| shell.variable(name, value))
     };
     let mut steps = examples(page);
-    steps.retain(|it| it.heading == heading);
+    steps.retain(|it| it.heading == heading && (it.is_for_local || !it.is_for_machine));
+    for step in &mut steps {
+        voters.iter().for_each(|(shown, real)| step.commands = step.commands.replace(shown, real));
+    }
     assert!(!steps.is_empty(), "{page} has no runbook {heading}");
     let is_shown = cluster.mode == shown;
     steps.iter().map(|it| if is_shown { it.check(shell) } else { it.run(shell) }).collect()
@@ -354,6 +365,24 @@ fn lost_disk() {
         assert!(output.contains("only on brokers [1]: orders-0"), "{output}");
         verify(cluster, "orders", 0, 110);
         assert_eq!(cluster.json("mode status")["generation"], 1);
+    });
+}
+
+#[test]
+fn a_leader_without_its_log_is_described_as_offline_below_level_4() {
+    let settings = ["--brokers 1", "--controllers 1", "--feature janus.version=3"];
+    with_cluster_in(Mode::Raft, &settings, |cluster| {
+        cluster.expect_error("orders-0");
+        cluster.json("topics create orders --partitions 1");
+        produce(cluster, "orders", 0, 0..10);
+        cluster.json("stop broker 1");
+        fs::remove_dir_all(cluster.log_dir(1).join("orders-0")).unwrap();
+        cluster.json("start --no-wait broker 1");
+        cluster.wait_for_status("the broker leads without a log", |status| {
+            let broker = &status["brokers"][0];
+            broker["leaders"] == 1 && broker["offline_replicas"] == json!(["orders-0"])
+        });
+        assert_eq!(cluster.json("topics describe orders")[0]["partitions"][0]["state"], "offline");
     });
 }
 

@@ -10,7 +10,9 @@ fn can_stop(cluster: &Cluster, role: &str, id: i64, allow_downtime: bool) -> boo
     let endpoint = servers.find(|it| it["id"] == id).unwrap()["metrics"].as_str().unwrap();
     let (flag, query) =
         if allow_downtime { ("--allow-downtime", "?allow-downtime") } else { ("", "") };
-    let output = cluster.janus(&format!("can-stop {role} {id} -o json {flag}")).run();
+    let output = cluster
+        .janus(&format!("can-stop {role} {id} -o json --response-timeout-ms 30000 {flag}"))
+        .run();
     let is_safe = serde_json::from_str::<Value>(&output.stdout).unwrap()["can_stop"] == true;
     if is_safe {
         output.success();
@@ -35,11 +37,8 @@ fn a_server_can_stop_only_with_redundancy_and_a_roll_waits_for_that() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 6, &[]);
         cluster.json("status --wait");
-        // The answer is no while a standby catches up or any server responds late.
-        eventually("a broker can stop", || can_stop(cluster, "broker", 1, false).then_some(()));
-        eventually("a controller can stop", || {
-            can_stop(cluster, "controller", 101, false).then_some(())
-        });
+        assert!(can_stop(cluster, "broker", 1, false));
+        assert!(can_stop(cluster, "controller", 101, false));
         cluster.janus("can-stop broker 9").run().failure(2);
 
         cluster.json("stop broker 2");

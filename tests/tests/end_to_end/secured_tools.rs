@@ -211,10 +211,8 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
         let alice = |words| remote(cluster, words).words("--command-config").argument(&file);
         assert_eq!(alice("consume orders --from-beginning --until-end").success(), "one\n");
         assert!(alice("consume orders --group g").run().failure(1).contains("not authorized"));
-        // A slow login makes the check report an unreachable broker instead.
-        eventually("status explains what it skipped", || {
-            alice("status").run().stderr.contains("the controllers were not checked").then_some(())
-        });
+        let status = alice("status --response-timeout-ms 30000").run();
+        assert!(status.stderr.contains("the controllers were not checked"), "{status}");
         assert!(!alice("top").success().contains("No controller is active"));
         check_console(cluster, alice("console --port 0"));
 

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::{Deployment, Host, INSTALL_DIRECTORY};
+use super::INSTALL_DIRECTORY;
+use super::description::{Deployment, FIRST_CONTROLLER_ID, Host};
 use crate::java::{FIND_ZOOKEEPER, LOGGING};
 use crate::properties::applies;
 use crate::secure::{DEDICATED_ENSEMBLE, server_settings};
@@ -14,7 +15,6 @@ const BROKER_UNIT: &str = include_str!("../../../../deploy/systemd/janus-broker.
 const CONTROLLER_UNIT: &str = include_str!("../../../../deploy/systemd/janus-controller.service");
 const ZOOKEEPER_UNIT: &str = include_str!("../../../../deploy/systemd/zookeeper.service");
 const SYSCTL: &str = include_str!("../../../../deploy/sysctl/janus.conf");
-const FIRST_CONTROLLER_ID: usize = 101;
 
 impl Host {
     fn at(&self, port: u16) -> String {
@@ -25,28 +25,52 @@ impl Host {
     }
 }
 
-pub(super) fn endpoints(hosts: &[Host], port: u16) -> String {
-    Vec::from_iter(hosts.iter().map(|it| it.at(port))).join(",")
-}
-
 impl Deployment {
+    /// `HOST:PORT,...` of the brokers.
+    pub fn bootstrap(&self) -> String {
+        Vec::from_iter(self.hosts.iter().map(|it| it.at(9092))).join(",")
+    }
+
+    /// `ID@HOST:PORT,...` of the controllers.
+    pub fn voters(&self) -> String {
+        let hosts = self.select(&self.controller_hosts).into_iter();
+        let voters = hosts.map(|(at, it)| format!("{}@{}", FIRST_CONTROLLER_ID + at, it.at(9093)));
+        Vec::from_iter(voters).join(",")
+    }
+
+    pub(super) fn connect_string(&self) -> String {
+        let own = || format!("{}/janus", self.endpoints(&self.ensemble_hosts, 2181));
+        self.zookeeper_connect.clone().unwrap_or_else(own)
+    }
+
+    fn endpoints(&self, names: &[String], port: u16) -> String {
+        Vec::from_iter(self.select(names).iter().map(|(_, it)| it.at(port))).join(",")
+    }
+
+    /// One of [`Self::files`].
+    pub(super) fn file(&self, index: usize, name: &str) -> Option<String> {
+        self.files(index).into_iter().find(|it| it.0 == name).map(|it| it.1)
+    }
+
     /// The names and contents of the files of the host at `index`, except credentials.
     pub(super) fn files(&self, index: usize) -> Vec<(&'static str, String)> {
+        let Some(host) = self.hosts.get(index) else { return Vec::new() };
         let mut files = vec![
+            ("host", format!("{}\n", host.name)),
             ("start", START.to_owned()),
             ("cluster-id", format!("{}\n", self.cluster_id)),
             ("sysctl.conf", SYSCTL.to_owned()),
             ("broker.properties", self.broker(index)),
             ("janus-broker.service", BROKER_UNIT.to_owned()),
         ];
-        if index < self.controllers {
+        if self.controller_hosts.contains(&host.name) {
             files.push(("controller.properties", self.controller(index)));
             files.push(("janus-controller.service", CONTROLLER_UNIT.to_owned()));
-            if self.mode == Mode::ZooKeeper {
-                files.extend(self.zookeeper(index));
-                files.push(("find-zookeeper", FIND_ZOOKEEPER.to_owned()));
-                files.extend(LOGGING.map(|(name, text)| (name, text.to_owned())));
-            }
+        }
+        if self.ensemble_hosts.contains(&host.name) {
+            files.extend(self.zookeeper(index));
+            files.push(("find-zookeeper", FIND_ZOOKEEPER.to_owned()));
+            files.extend(LOGGING.map(|(name, text)| (name, text.to_owned())));
         }
         files
     }
@@ -75,18 +99,13 @@ impl Deployment {
 
     fn controller(&self, index: usize) -> String {
         let (host, id) = (&self.hosts[index], FIRST_CONTROLLER_ID + index);
-        let controllers = &self.hosts[..self.controllers];
         let store = match self.mode {
-            Mode::Raft => {
-                let voters = (FIRST_CONTROLLER_ID..).zip(controllers);
-                let voters = Vec::from_iter(voters.map(|(id, it)| format!("{id}@{}", it.at(9093))));
-                format!("controller.quorum.voters={}", voters.join(","))
-            }
-            Mode::ZooKeeper if self.secure => {
-                let connect = endpoints(controllers, 2181) + "/janus";
+            Mode::Raft => format!("controller.quorum.voters={}", self.voters()),
+            Mode::ZooKeeper if self.secure && self.zookeeper_connect.is_none() => {
+                let connect = self.connect_string();
                 format!("zookeeper.connect={connect}\n{DEDICATED_ENSEMBLE}={connect}")
             }
-            Mode::ZooKeeper => format!("zookeeper.connect={}/janus", endpoints(controllers, 2181)),
+            Mode::ZooKeeper => format!("zookeeper.connect={}", self.connect_string()),
         };
         format!(
             "# Controller {id} on {}.\n\
@@ -131,7 +150,7 @@ impl Deployment {
              default.replication.factor={replicas}\n\
              min.insync.replicas={min_isr}\n\
              janus.cluster.secret.file={INSTALL_DIRECTORY}/secret\n{security}",
-            endpoints(&self.hosts[..self.controllers], 9093)
+            self.endpoints(&self.controller_hosts, 9093)
         )
     }
 
@@ -140,11 +159,13 @@ impl Deployment {
     }
 
     fn zookeeper(&self, index: usize) -> [(&'static str, String); 3] {
-        let servers = (1..).zip(&self.hosts[..self.controllers]);
+        let servers = self.select(&self.ensemble_hosts).into_iter().map(|(at, it)| (at + 1, it));
         let servers =
             Vec::from_iter(servers.map(|(id, it)| format!("server.{id}={}:3888\n", it.at(2888))));
-        let (config, mut unit) =
-            (ZOO_CFG.to_owned() + "\n" + &servers.concat(), ZOOKEEPER_UNIT.to_owned());
+        let (config, mut unit) = (
+            ZOO_CFG.to_owned() + "\n" + &servers.concat() + &self.zookeeper_logins,
+            ZOOKEEPER_UNIT.to_owned(),
+        );
         if self.secure {
             let login = " -Djava.security.auth.login.config=/etc/zookeeper/jaas.conf -cp ";
             unit = unit.replacen(" -cp ", login, 1);

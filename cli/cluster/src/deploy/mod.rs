@@ -1,123 +1,141 @@
-//! The files of a cluster on several machines.
+//! The files of a cluster on several machines, written from one description.
 //!
 //! ```text
-//! DIR/deployment.json     the options of `janus deploy init`, and the cluster id
-//! DIR/secret, ca.pem, ... what the operator keeps                (secure)
-//! DIR/hosts/HOST/         what is copied to a host               (files)
+//! DIR/deployment.json     the hosts, their roles, the mode and the cluster id    (description)
+//! DIR/cluster.properties  the operator's settings for all servers
+//! DIR/secret, ca.pem, ... what the operator keeps                                (secure)
+//! DIR/hosts/HOST/         what is copied to a host                               (files, plan)
 //!                start    installs the files, formats the directories and starts the servers
+//! DIR/.generated/HOST/    the same files without the operator's edits            (edits)
 //! ```
 
+mod description;
+mod edits;
 mod files;
+mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use serde::{Deserialize, Serialize};
 
-use crate::format::random_cluster_id;
+use crate::Usage;
 use crate::secure::{
-    Certificates, SecurityFiles, ZOOKEEPER_JAAS, check_host, keep, random_secret, write_private,
+    Certificates, SecurityFiles, ZOOKEEPER_JAAS, keep, random_secret, write_private,
 };
-use crate::{Mode, Usage};
+pub use description::{Changes, Deployment, Host, Wanted};
+use edits::SHARED_FILE;
+use plan::Plan;
 
 const MANIFEST: &str = "deployment.json";
 const INSTALL_DIRECTORY: &str = "/etc/janus";
 const CERTIFICATE_DAYS: u32 = 365;
-/// A broker's id is its position, and controller ids start at 101.
-const HOSTS_MAX: usize = 100;
+const SHARED_HEADER: &str = "\
+# Settings for all hosts. Each key goes to the servers that read it: brokers, controllers or both.
+# After a change, run `janus deploy update`. For example:
+#
+# log.dirs=/disk1/janus,/disk2/janus
+# log.retention.hours=720
+";
 
-/// The arguments of `janus deploy init`.
-#[derive(Debug)]
-pub struct Wanted {
-    pub hosts: Vec<String>,
-    /// Empty, or one for each host.
-    pub racks: Vec<String>,
-    pub mode: Option<Mode>,
-    pub secure: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Host {
-    pub name: String,
-    pub rack: Option<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Deployment {
-    pub cluster_id: String,
-    pub mode: Mode,
-    pub secure: bool,
-    /// How many of the first hosts run a controller. It is also the replication factor.
-    pub controllers: usize,
-    pub hosts: Vec<Host>,
-}
+/// Existing deployments do not get these, because their servers may be of an earlier release.
+const NEW_SETTINGS: &str = "
+# Moves the replicas of a lost broker to the others.
+janus.healing.enable=true
+";
 
 impl Deployment {
-    /// Creates the files that are missing in `directory`.
+    /// Creates a deployment in `directory`, or adds hosts to it.
     pub fn write(directory: &Path, wanted: Wanted) -> Result<Self> {
         let hosts = wanted.checked_hosts()?;
-        let deployment = match Self::read(directory)? {
-            Some(known) => known.extended(directory, hosts, &wanted)?,
-            None => Self {
-                cluster_id: random_cluster_id().to_string(),
-                mode: wanted.mode.unwrap_or(Mode::Raft),
-                secure: wanted.secure,
-                controllers: if hosts.len() < 3 { 1 } else { 3 },
-                hosts,
-            },
-        };
-        write_private(
-            &directory.join(MANIFEST),
-            &(serde_json::to_string_pretty(&deployment)? + "\n"),
-        )?;
+        match Self::read(directory)? {
+            Some(known) => known.extended(directory, hosts, &wanted)?.save(directory, &known),
+            None => {
+                let new = Self::new(hosts, &wanted);
+                new.write_manifest(directory)?;
+                write_private(
+                    &directory.join(SHARED_FILE),
+                    &[SHARED_HEADER, NEW_SETTINGS].concat(),
+                )?;
+                let new = new.with_credentials(directory)?;
+                new.save(directory, &new)
+            }
+        }
+    }
+
+    /// Changes the description in `directory`, and brings the files of all hosts up to date.
+    pub fn update(directory: &Path, changes: Changes) -> Result<Self> {
+        let known = directory.join(MANIFEST).exists().then(|| Self::read(directory));
+        let known = known.transpose()?.flatten().ok_or_else(|| {
+            let directory = directory.display();
+            Usage::new(format!("{directory} has no {MANIFEST}; `janus deploy init` creates one"))
+        })?;
+        known.changed(changes)?.save(directory, &known)
+    }
+
+    fn save(&self, directory: &Path, previous: &Self) -> Result<Self> {
+        let plan = Plan::new(directory, previous, self)?;
+        self.write_credentials(directory)?;
+        let changed_hosts = plan.apply()?;
+        for host in &self.hosts {
+            let script = directory.join("hosts").join(&host.name).join("start");
+            fs::set_permissions(&script, fs::Permissions::from_mode(0o700))
+                .with_context(|| format!("cannot make {} executable", script.display()))?;
+        }
+        if !directory.join(SHARED_FILE).exists() {
+            write_private(&directory.join(SHARED_FILE), SHARED_HEADER)?;
+        }
+        self.write_manifest(directory)?;
+        let warnings = [plan.warnings, self.weaknesses()].concat();
+        Ok(Self { warnings, changed_hosts, ..self.clone() })
+    }
+
+    fn write_manifest(&self, directory: &Path) -> Result<()> {
+        write_private(&directory.join(MANIFEST), &(serde_json::to_string_pretty(self)? + "\n"))
+    }
+
+    fn with_credentials(self, directory: &Path) -> Result<Self> {
+        let logins = self.write_credentials(directory)?.map(|it| it.zookeeper_settings());
+        Ok(Self { zookeeper_logins: logins.transpose()?.unwrap_or_default(), ..self })
+    }
+
+    /// Creates those that are missing.
+    fn write_credentials(&self, directory: &Path) -> Result<Option<SecurityFiles>> {
         let secret = keep(&directory.join("secret"), &random_secret())?;
+        let hosts = description::names(&self.hosts);
+        for host in &hosts {
+            keep(&directory.join("hosts").join(host).join("secret"), &secret)?;
+        }
+        if !self.secure {
+            return Ok(None);
+        }
         let certificates = Certificates {
-            hosts: &wanted.hosts,
+            hosts: &hosts,
             install_directory: Some(Path::new(INSTALL_DIRECTORY)),
             days: CERTIFICATE_DAYS,
             renew: false,
         };
-        let security = deployment
-            .secure
-            .then(|| SecurityFiles::create(directory, &certificates))
-            .transpose()?;
-        for (index, host) in deployment.hosts.iter().enumerate() {
-            let own = directory.join("hosts").join(&host.name);
-            keep(&own.join("secret"), &secret)?;
-            for (name, mut text) in deployment.files(index) {
-                if let Some(security) = security.as_ref().filter(|_| name == "zoo.cfg") {
-                    text += &security.zookeeper_settings()?;
-                }
-                keep(&own.join(name), &text)?;
-            }
-            if let Some(security) = security.as_ref().filter(|_| index < deployment.controllers) {
-                security.copy("admin.password", &own)?;
-                if deployment.mode == Mode::ZooKeeper {
-                    security.copy(ZOOKEEPER_JAAS, &own)?;
-                }
-            }
-            let script = own.join("start");
-            fs::set_permissions(&script, fs::Permissions::from_mode(0o700))
-                .with_context(|| format!("cannot make {} executable", script.display()))?;
+        let security = SecurityFiles::create(directory, &certificates)?;
+        for (name, hosts) in
+            [("admin.password", &self.controller_hosts), (ZOOKEEPER_JAAS, &self.ensemble_hosts)]
+        {
+            hosts
+                .iter()
+                .try_for_each(|host| security.copy(name, &security.host_directory(host)))?;
         }
-        Ok(deployment)
-    }
-
-    pub fn bootstrap(&self) -> String {
-        files::endpoints(&self.hosts, 9092)
+        Ok(Some(security))
     }
 
     /// `None` for a new directory. Other files there could give a new cluster the identity of an old one.
     fn read(directory: &Path) -> Result<Option<Self>> {
         let path = directory.join(MANIFEST);
         if path.exists() {
-            let parsed = serde_json::from_str(&text::read(&path)?);
-            return parsed.map(Some).with_context(|| format!("{} is corrupt", path.display()));
+            let corrupt = || format!("{} is corrupt", path.display());
+            let parsed: Self = serde_json::from_str(&text::read(&path)?).with_context(corrupt)?;
+            return parsed.loaded().with_context(corrupt)?.with_credentials(directory).map(Some);
         }
         if fs::read_dir(directory).is_ok_and(|mut it| it.next().is_some()) {
             let reason = format!(
@@ -127,62 +145,5 @@ impl Deployment {
             return Err(Usage::new(reason).into());
         }
         Ok(None)
-    }
-
-    fn extended(self, directory: &Path, hosts: Vec<Host>, wanted: &Wanted) -> Result<Self, Usage> {
-        let names = |hosts: &[Host]| Vec::from_iter(hosts.iter().map(|it| it.name.clone()));
-        let difference = if !names(&hosts).starts_with(&names(&self.hosts)) {
-            format!("the hosts {}, which must stay first", names(&self.hosts).join(","))
-        } else if !hosts.starts_with(&self.hosts) {
-            "other racks; repeat the earlier --racks".to_owned()
-        } else if wanted.mode.is_some_and(|it| it != self.mode) {
-            format!("{} mode; `janus mode switch` changes that", self.mode)
-        } else if wanted.secure && !self.secure {
-            "no security; see \"Securing a running cluster\" in the manual".to_owned()
-        } else {
-            return Ok(Self { hosts, ..self });
-        };
-        Err(Usage::new(format!(
-            "{} describes a cluster with {difference}. For a new cluster, choose another directory",
-            directory.display()
-        )))
-    }
-}
-
-impl Wanted {
-    fn checked_hosts(&self) -> Result<Vec<Host>, Usage> {
-        let mut seen = BTreeSet::new();
-        for host in &self.hosts {
-            check_host(host)?;
-            let address = host.parse::<std::net::IpAddr>();
-            let is_local = host == "localhost" || address.as_ref().is_ok_and(|it| it.is_loopback());
-            if address.is_ok_and(|it| it.is_unspecified()) || is_local && self.hosts.len() > 1 {
-                return Err(Usage::new(format!(
-                    "other hosts cannot reach {host}; use the machine's own name"
-                )));
-            }
-            if !seen.insert(host.to_lowercase()) {
-                return Err(Usage::new(format!("--hosts lists {host} twice")));
-            }
-        }
-        if self.hosts.len() > HOSTS_MAX {
-            return Err(Usage::new(format!("--hosts takes at most {HOSTS_MAX} hosts")));
-        }
-        if !self.racks.is_empty() && self.racks.len() != self.hosts.len() {
-            return Err(Usage::new(format!(
-                "--racks needs one rack for each of the {} hosts",
-                self.hosts.len()
-            )));
-        }
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._/".contains(it);
-        if let Some(rack) = self.racks.iter().find(|it| it.is_empty() || !it.chars().all(is_plain))
-        {
-            return Err(Usage::new(format!("invalid rack {rack:?}; use letters, digits and -._/")));
-        }
-        let host = |(index, name): (usize, &String)| Host {
-            name: name.clone(),
-            rack: self.racks.get(index).cloned(),
-        };
-        Ok(self.hosts.iter().enumerate().map(host).collect())
     }
 }

@@ -1,23 +1,85 @@
 #!/bin/sh
 # Installs this host's files, formats its data directories and starts its servers. Run it as root.
-# With --no-start it stops before the last step. On a host that is already set up, it only starts the servers.
+# On a host that is already set up, it only starts the servers. It never stops or restarts one.
+#   --update     also installs changed files, and sets up a new controller or ZooKeeper server
+#   --overwrite  like --update, and replaces files that were edited on this host
+#   --format     also formats new or replaced disks
+#   --no-start   does not call systemd
 set -eu
 cd "$(dirname "$0")"
 fail() {
     echo "error: $1" >&2
     exit 1
 }
-case "$*" in '' | --no-start) ;; *) fail "usage: $0 [--no-start]" ;; esac
+update=false overwrite=false format=false start=true
+for flag; do
+    case $flag in
+    --update) update=true ;;
+    --overwrite) update=true overwrite=true ;;
+    --format) format=true ;;
+    --no-start) start=false ;;
+    *) fail "usage: $0 [--update | --overwrite] [--format] [--no-start]" ;;
+    esac
+done
+umask 022
 [ "$(id -u)" = 0 ] || fail 'run this script as root'
 roles=broker units=janus-broker
 [ ! -e controller.properties ] || roles="controller $roles" units="janus-controller $units"
 [ ! -e zoo.cfg ] || units="zookeeper $units"
 cluster_id=$(cat cluster-id)
+# Copies of the installed files, which reveal later edits on this host.
+originals=/etc/janus/.installed
 
 # keep FILE TARGET: fails if TARGET exists with other contents.
 keep() {
     [ ! -e "$1" ] || [ ! -e "$2" ] || cmp -s "$1" "$2" ||
         fail "$2 differs from $PWD/$1; move it aside if this host no longer needs it"
+}
+
+# replaceable FILE TARGET: fails if installing FILE would discard an edit of TARGET.
+replaceable() {
+    if [ -e "$2" ] && ! cmp -s "$1" "$2" && ! cmp -s "$originals/$1" "$2" && ! $overwrite; then
+        $is_set_up || keep "$1" "$2"
+        fail "$2 may have been edited on this host; compare it with $PWD/$1, add the settings that you need to the deployment, and run $0 --overwrite"
+    fi
+}
+
+# replace FILE TARGET: installs FILE, and keeps the previous version and its permissions.
+replace() {
+    if [ ! -e "$2" ]; then
+        install -m 644 "$1" "$2"
+    elif ! cmp -s "$1" "$2"; then
+        cp -p "$2" "$2.old"
+        cp -p "$2" "$2.new"
+        cat "$1" >"$2.new"
+        mv "$2.new" "$2"
+        echo "updated $2; restart its server to apply the change" >&2
+    fi
+    install -D -m 600 "$1" "$originals/$1"
+}
+
+# directories CONFIG: prints the directories that a server writes to, if its unit can use them.
+directories() {
+    paths=$(janus deploy directories --output plain "$1") || exit 1
+    if hidden=$(printf '%s\n' "$paths" | grep -E '^/(home|root|tmp|var/tmp|run/user|dev)(/|$)|^[^/]|/\.\.(/|$)|["\]'); then
+        fail "$1: the service cannot use $hidden; choose a plain absolute path outside home and temporary directories"
+    fi
+    printf '%s\n' "$paths"
+}
+
+# A second machine with the same files would compete for the broker id. Behind NAT, no address matches either.
+check_host() {
+    [ -e host ] || return 0
+    host=$(cat host)
+    for address in "$host" $(getent ahosts "$host" | cut -d ' ' -f 1); do
+        case $address in 127.* | ::1) return 0 ;; esac
+        case " $(hostname -I) " in *" $address "*) return 0 ;; esac
+    done
+    # shellcheck disable=SC2016
+    if timeout 2 bash -c ': <"/dev/tcp/$0/9094"' "$host" 2>/dev/null; then
+        fail "these files are for $host, which is another machine and already runs a broker; if it is a proxy for this machine, delete $PWD/host"
+    fi
+    echo "warning: $host is not an address of this machine; other hosts must reach it under that name" >&2
 }
 
 # Sets java and class_path.
@@ -42,12 +104,17 @@ check() {
     for program in janus janus-broker janus-controller; do
         command -v $program >/dev/null || fail "$program is not in the PATH; install Janus first"
     done
-    for file in secret broker.properties controller.properties server.pem ca.pem jaas.conf; do
-        keep $file /etc/janus/$file
+    for file in secret server.pem ca.pem jaas.conf; do
+        $is_set_up || keep $file /etc/janus/$file
+    done
+    for role in $roles; do
+        replaceable "$role.properties" "/etc/janus/$role.properties"
+        directories "$role.properties" >/dev/null
     done
     [ -e zoo.cfg ] || return 0
+    replaceable zoo.cfg /etc/zookeeper/zoo.cfg
+    ! $has_zookeeper || return 0
     locate_zookeeper
-    keep zoo.cfg /etc/zookeeper/zoo.cfg
     keep zookeeper-jaas.conf /etc/zookeeper/jaas.conf
     installed=/etc/systemd/system/zookeeper.service
     [ ! -e $installed ] || zookeeper_unit | cmp -s - $installed ||
@@ -62,7 +129,6 @@ install_zookeeper() {
         useradd --system --user-group --home-dir /var/lib/zookeeper --shell /usr/sbin/nologin zookeeper
     [ -d /etc/zookeeper ] || install -d -m 755 /etc/zookeeper
     [ -d /var/lib/zookeeper ] || install -d -m 750 -o zookeeper -g zookeeper /var/lib/zookeeper
-    install -m 644 zoo.cfg /etc/zookeeper/zoo.cfg
     case $class_path in /etc/zookeeper/logging:*)
         install -d -m 755 /etc/zookeeper/logging
         install -m 644 logback.xml log4j.properties /etc/zookeeper/logging/
@@ -80,10 +146,11 @@ install_janus() {
     install -d -m 755 /etc/janus
     install -d -m 750 -o janus -g janus /var/lib/janus
     for file in secret server.pem ca.pem jaas.conf; do
-        [ ! -e $file ] || install -m 640 -g janus $file /etc/janus/
+        [ ! -e $file ] || { $is_set_up && [ -e /etc/janus/$file ]; } || install -m 640 -g janus $file /etc/janus/
     done
     for role in $roles; do
-        install -m 644 "$role.properties" /etc/janus/
+        [ -e "/etc/janus/$role.properties" ] || touch "/etc/janus/$role.unformatted"
+        replace "$role.properties" "/etc/janus/$role.properties"
         unit=janus-$role.service
         if [ ! -e "/usr/lib/systemd/system/$unit" ] && [ ! -e "/usr/local/lib/systemd/system/$unit" ] &&
             [ ! -e "/etc/systemd/system/$unit" ]; then
@@ -92,34 +159,85 @@ install_janus() {
     done
 }
 
-format() {
-    trap 'rm -f /etc/janus/admin.password' EXIT
-    for role in $roles; do
-        set -- --config "/etc/janus/$role.properties" --cluster-id "$cluster_id" --ignore-formatted
-        if [ "$role" = controller ] && [ -e admin.password ]; then
-            install -m 640 -g janus admin.password /etc/janus/
-            set -- "$@" --add-scram 'SCRAM-SHA-512=[name=admin,passwordfile=/etc/janus/admin.password]'
+# The units make the rest of the file system read-only. With "-", the server reports a missing directory itself.
+allow_writes() {
+    paths=$(directories "/etc/janus/$1.properties")
+    mkdir -p "/etc/systemd/system/janus-$1.service.d"
+    {
+        echo "# Written by the start script of the deployment, from /etc/janus/$1.properties."
+        echo '[Service]'
+        printf '%s\n' "$paths" | sed 's/%/%%/g; s/.*/ReadWritePaths="-&"/'
+    } >"/etc/systemd/system/janus-$1.service.d/directories.conf"
+}
+
+# Takes only empty directories, so that a mistyped path cannot change the owner of other data.
+take_ownership() {
+    directories "/etc/janus/$1.properties" | while IFS= read -r path; do
+        if [ ! -e "$path" ] || [ -z "$(find "$path/" -mindepth 1 -maxdepth 1 ! -name lost+found)" ]; then
+            install -d -m 750 -o janus -g janus "$path"
         fi
-        (cd / && runuser -u janus -- "$(command -v janus)" format "$@")
     done
 }
 
-# A host is formatted once, so that an unmounted disk is never taken for a new one.
+format_role() {
+    trap 'rm -f /etc/janus/admin.password' EXIT
+    role=$1
+    set -- --config "/etc/janus/$role.properties" --cluster-id "$cluster_id" --ignore-formatted
+    if [ "$role" = controller ] && [ -e admin.password ]; then
+        install -m 640 -g janus admin.password /etc/janus/
+        set -- "$@" --add-scram 'SCRAM-SHA-512=[name=admin,passwordfile=/etc/janus/admin.password]'
+    fi
+    (cd / && runuser -u janus -- "$(command -v janus)" format "$@")
+    rm -f "/etc/janus/$role.unformatted"
+}
+
+# systemd reports success as soon as a process exists, so check that each one stays.
+start_units() {
+    systemctl daemon-reload
+    started=
+    for unit in $units; do
+        systemctl enable --now "$unit"
+        started="$started $unit=$(systemctl show --property MainPID --value "$unit")"
+    done
+    sleep 2
+    for entry in $started; do
+        unit=${entry%=*} pid=${entry#*=}
+        if [ "$pid" = 0 ] || [ "$pid" != "$(systemctl show --property MainPID --value "$unit")" ]; then
+            journalctl --unit "$unit" --lines 10 --no-pager >&2 || true
+            fail "$unit exited after its start; see journalctl --unit $unit"
+        fi
+    done
+}
+
+is_set_up=false has_zookeeper=false
 if [ -e /etc/janus/cluster-id ]; then
+    is_set_up=true
+    [ ! -e /etc/zookeeper/zoo.cfg ] || has_zookeeper=true
     cmp -s cluster-id /etc/janus/cluster-id ||
         fail "this host belongs to cluster $(cat /etc/janus/cluster-id), not to $cluster_id"
     [ "$(grep '^node.id=' broker.properties)" = "$(grep '^node.id=' /etc/janus/broker.properties)" ] ||
         fail 'this host was set up with the files of another host'
-    echo 'this host is already set up; to change its configuration, edit the files in /etc/janus' >&2
 else
-    check
-    [ ! -e zoo.cfg ] || install_zookeeper
-    install_janus
-    format
-    install -m 644 cluster-id /etc/janus/
+    check_host
+    update=true format=true
 fi
-[ $# = 0 ] || exit 0
-systemctl daemon-reload
-for unit in $units; do
-    systemctl enable --now "$unit"
+if $update; then
+    check
+    if [ -e zoo.cfg ]; then
+        $has_zookeeper || install_zookeeper
+        replace zoo.cfg /etc/zookeeper/zoo.cfg
+    fi
+    install_janus
+elif { [ -e zoo.cfg ] && ! $has_zookeeper; } || { [ -e controller.properties ] && [ ! -e /etc/janus/controller.properties ]; }; then
+    fail "this host has a new server; run $0 --update"
+else
+    echo "this host is already set up; $0 --update installs changed files" >&2
+fi
+for role in $roles; do
+    allow_writes "$role"
+    if $update || $format; then take_ownership "$role"; fi
+    # A server is formatted once, so that an unmounted disk is never taken for a new one.
+    if $format || [ -e "/etc/janus/$role.unformatted" ]; then format_role "$role"; fi
 done
+install -m 644 cluster-id /etc/janus/
+if $start; then start_units; fi

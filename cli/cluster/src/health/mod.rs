@@ -14,6 +14,7 @@ use std::fmt;
 use serde::Serialize;
 
 mod can_stop;
+mod failover;
 mod model;
 mod observation;
 mod probe;
@@ -80,6 +81,8 @@ pub enum Subject {
     /// Log directories, and the logs in them.
     Disks,
     Partitions,
+    /// The configuration of brokers and controllers.
+    Settings,
 }
 
 /// The result of this machine's attempt to reach a server.

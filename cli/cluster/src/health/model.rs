@@ -116,6 +116,9 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
         if let Some(Ok(storage)) = seen.storage.get(&address)
             && storage.broker_id.is_none_or(|id| id == broker.id)
         {
+            if broker.state == BrokerState::Running && storage.is_stopping == Some(true) {
+                broker.state = BrokerState::Stopping;
+            }
             broker.size_bytes = Some(storage.disks.size());
             (broker.free_bytes, broker.disk_bytes) = storage.disks.space.unzip();
             broker.failed_directory = storage.disks.failed.first().cloned();

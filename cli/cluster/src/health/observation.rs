@@ -1,6 +1,6 @@
 //! What one probe of a cluster has found out. It is plain data, and the only input of the model.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use client::Disks;
@@ -20,7 +20,12 @@ pub(super) struct Observation {
     pub local: Option<Local>,
     /// Whether the controllers can be asked directly.
     pub has_secret: bool,
+    /// Set if the user named the controllers, so that no broker is needed to find them.
+    pub named_cluster_id: Option<String>,
+    /// The addresses that the user gave.
+    pub bootstrap: Vec<String>,
     pub brokers: Responses<()>,
+    pub configured: BTreeMap<i32, Configured>,
     /// The broker list, as reported by the brokers that responded.
     pub listing: Option<Listing>,
     pub storage: BTreeMap<String, Result<Storage, String>>,
@@ -85,6 +90,22 @@ pub(super) struct Storage {
     pub offline: Vec<String>,
     pub full_directories: Vec<String>,
     pub corrupt: Vec<String>,
+    pub is_stopping: Option<bool>,
+    /// The partitions that it leads without accepting writes.
+    pub read_only: Vec<String>,
+}
+
+/// The configuration of one broker. Empty if it could not be read.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Configured {
+    pub controllers: Vec<String>,
+    /// Its two lists of controllers may spell an address differently, so this counts the longer one.
+    pub controller_count: usize,
+    pub zookeeper_connect: Option<String>,
+    /// The result of [`config::compared::values`].
+    pub compared: BTreeMap<&'static str, String>,
+    /// The keys that have a cluster-wide dynamic value.
+    pub dynamic: BTreeSet<String>,
 }
 
 /// The result of DescribeQuorum, which a broker passes on to the active controller.
@@ -150,7 +171,9 @@ impl Observation {
 
     pub(super) fn cluster_id(&self) -> Option<&str> {
         let local = self.local.as_ref().map(|it| it.cluster_id.as_str());
-        local.or(self.listing.as_ref().and_then(|it| it.cluster_id.as_deref()))
+        local
+            .or(self.named_cluster_id.as_deref())
+            .or(self.listing.as_ref().and_then(|it| it.cluster_id.as_deref()))
     }
 
     /// The quorum according to the controllers' own responses.

@@ -15,30 +15,26 @@ use grpc::DescribeQuorumReply;
 use grpc::auth::{Credentials, Secret};
 use tokio::time::timeout;
 
+use super::failover::{Sample, settled};
 use super::model::assess;
 use super::observation::{
-    Failure, Listing, Local, LocalServer, Observation, Relayed, Storage, ZooKeeperMode,
+    Configured, Failure, Listing, Local, LocalServer, Observation, Relayed, Storage, ZooKeeperMode,
     ensemble_addresses, failures,
 };
-use super::requests::{Configured, Connections, servers_behind, zookeeper_mode};
-use super::{Contact, Health, StopCheck};
+use super::requests::{Connections, servers_behind, zookeeper_mode};
+use super::{Contact, StopCheck};
 use crate::LocalCluster;
 use crate::controllers::{SECRET_REJECTED, ask, fetch_image, tool_credentials};
 use crate::state::{ClusterState, Role, Server, ServerId};
-use crate::status::{BrokerState, Status};
+use crate::status::Status;
 use crate::view::View;
 
-/// How long a server may take for one round trip.
+/// How long a server may take for one round trip, by default.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Requests that start late end by then, but get half of the usual time at least.
-const DEADLINE: Duration = Duration::from_millis(2000);
 /// How many times slower than the first broker another server may be.
 const LATENCY_FACTOR: u32 = 4;
 /// For all metadata, from a server that has just responded.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
-const CONFIGS_TIMEOUT: Duration = Duration::from_millis(700);
-/// A controller replaces the leaders of a killed broker in less.
-const FAILOVER_GRACE: Duration = Duration::from_millis(300);
 /// How many brokers receive DescribeQuorum. Any one of them may be partitioned from the controllers.
 const RELAYS_MAX: usize = 3;
 /// How many servers one probe contacts.
@@ -53,6 +49,9 @@ pub struct Probe {
     /// The brokers of the last observation, which may outlive the bootstrap servers.
     known_brokers: Vec<String>,
     connections: Connections,
+    response_timeout: Duration,
+    /// The cluster id and the controllers' addresses, if the user named them.
+    controllers: Option<(String, Vec<String>)>,
 }
 
 #[derive(Debug)]
@@ -96,21 +95,27 @@ impl Probe {
     }
 
     fn new(target: Target) -> Self {
-        Self { target, known_brokers: Vec::new(), connections: Connections::default() }
+        Self {
+            target,
+            known_brokers: Vec::new(),
+            connections: Connections::default(),
+            response_timeout: RESPONSE_TIMEOUT,
+            controllers: None,
+        }
+    }
+
+    pub fn with_response_timeout(self, response_timeout: Duration) -> Self {
+        Self { response_timeout, ..self }
+    }
+
+    /// Asks these controllers of a remote cluster even if no broker responds. That needs the secret.
+    pub fn with_controllers(self, cluster_id: String, addresses: Vec<String>) -> Self {
+        Self { controllers: Some((cluster_id, addresses)), ..self }
     }
 
     /// Servers that are down are part of the result. Rejected credentials are an error.
     pub async fn status(&mut self) -> Result<Status> {
-        let start = Instant::now();
-        let status = assess(&self.observe().await?);
-        let is_failing_over = status.health == Health::Failing
-            && status.controller.is_some()
-            && status.brokers.iter().any(|it| it.state == BrokerState::Down && it.leaders > 0);
-        if !is_failing_over || start.elapsed() > FAILOVER_GRACE {
-            return Ok(status);
-        }
-        tokio::time::sleep(FAILOVER_GRACE).await;
-        Ok(assess(&self.observe().await?))
+        settled(self).await
     }
 
     /// Whether a server can stop without an outage.
@@ -131,13 +136,21 @@ impl Probe {
     }
 
     async fn observe(&mut self) -> Result<Observation> {
-        let mut round = Round::new(&self.connections);
+        let mut round = Round::new(&self.connections, self.response_timeout);
         match &self.target {
             Target::Local(cluster) => round.start_local(cluster)?,
             Target::Remote { bootstrap, secret } => {
                 round.secret = secret.as_ref();
                 round.seen.has_secret = secret.is_some();
+                if let Some((secret, (id, addresses))) =
+                    secret.as_ref().zip(self.controllers.as_ref())
+                {
+                    round.credentials = Some(tool_credentials(secret, id));
+                    round.seen.named_cluster_id = Some(id.clone());
+                    addresses.iter().for_each(|address| round.ask_controller(address));
+                }
                 let bootstrap = bootstrap.split(',').map(str::trim).filter(|it| !it.is_empty());
+                round.seen.bootstrap = bootstrap.clone().map(str::to_owned).collect();
                 for address in bootstrap.chain(self.known_brokers.iter().map(String::as_str)) {
                     round.ask_broker(address);
                 }
@@ -151,6 +164,12 @@ impl Probe {
         self.connections.retain(|address| seen.brokers.get(address).is_some_and(Result::is_ok));
         check_credentials(&seen)?;
         Ok(seen)
+    }
+}
+
+impl Sample for Probe {
+    async fn sample(&mut self) -> Result<Status> {
+        Ok(assess(&self.observe().await?))
     }
 }
 
@@ -168,7 +187,8 @@ fn check_credentials(seen: &Observation) -> Result<()> {
         && none_accepts
         && failures(&seen.controllers).any(|it| is_rejection(&it))
     {
-        bail!(SECRET_REJECTED);
+        let advice = if seen.named_cluster_id.is_some() { ", and check --cluster-id" } else { "" };
+        bail!("{SECRET_REJECTED}{advice}");
     }
     Ok(())
 }
@@ -178,7 +198,7 @@ enum Response {
     Broker(String, Result<Listing, Failure>),
     Storage(String, Result<Storage, String>),
     Relayed(String, Relayed),
-    Configured(Configured),
+    Configured(String, i32, Configured),
     /// A connect string and its servers.
     Resolved(String, Vec<String>),
     Controller(String, Box<Result<DescribeQuorumReply, Failure>>),
@@ -203,12 +223,11 @@ struct Round<'a> {
     current_broker: Option<String>,
     /// The first broker that responded with metadata.
     first_broker: Option<String>,
-    has_asked_config: bool,
-    configured: Configured,
+    response_timeout: Duration,
 }
 
 impl<'a> Round<'a> {
-    fn new(connections: &'a Connections) -> Self {
+    fn new(connections: &'a Connections, response_timeout: Duration) -> Self {
         Self {
             connections,
             secret: None,
@@ -222,8 +241,7 @@ impl<'a> Round<'a> {
             relays_sent: 0,
             current_broker: None,
             first_broker: None,
-            has_asked_config: false,
-            configured: Configured::default(),
+            response_timeout,
         }
     }
 
@@ -282,9 +300,13 @@ impl<'a> Round<'a> {
                 }
                 self.seen.relayed.merge(relayed);
             }
-            Response::Configured(configured) => {
-                configured.controllers.iter().for_each(|it| self.ask_controller(it));
-                self.configured = configured;
+            Response::Configured(address, id, configured) => {
+                self.ask_storage(address);
+                // Without an active controller, only a broker's configuration says where the controllers are.
+                if self.seen.local.is_none() {
+                    configured.controllers.iter().for_each(|it| self.ask_controller(it));
+                }
+                self.seen.configured.insert(id, configured);
             }
             Response::Resolved(connect, servers) => {
                 servers.iter().for_each(|address| self.ask_zookeeper(address));
@@ -299,7 +321,8 @@ impl<'a> Round<'a> {
         }
         // After a mode switch, the file of a Janus broker may name an ensemble that is no longer used.
         if matches!(self.seen.relayed, Relayed::Unsupported) {
-            self.seen.kafka_ensemble.clone_from(&self.configured.zookeeper_connect);
+            self.seen.kafka_ensemble =
+                self.seen.configured.values().find_map(|it| it.zookeeper_connect.clone());
         }
     }
 
@@ -334,8 +357,7 @@ impl<'a> Round<'a> {
 
     /// `id` is `None` for an address that no broker advertises.
     fn ask_details(&mut self, address: &str, id: Option<i32>) {
-        let (connections, limit, is_local) =
-            (self.connections, self.limit(), self.seen.local.is_some());
+        let (connections, limit) = (self.connections, self.limit());
         if self.relays_sent < RELAYS_MAX && !self.knows_active() {
             self.relays_sent += 1;
             let address = address.to_owned();
@@ -344,25 +366,29 @@ impl<'a> Round<'a> {
                 Response::Relayed(address, relayed.unwrap_or(Relayed::TimedOut))
             }));
         }
-        if id.is_some() || is_local {
-            let address = address.to_owned();
-            self.pending.push(Box::pin(async move {
-                let storage = match timeout(limit, connections.storage(&address)).await {
-                    Ok(storage) => storage.map_err(|error| format!("{error:#}")),
-                    Err(_) => Err(Failure::timed_out(&address, limit).message),
-                };
-                Response::Storage(address, storage)
-            }));
-        }
-        // Without an active controller, only a broker's configuration says where the controllers are.
-        if let Some(id) = id.filter(|_| !is_local && !self.has_asked_config) {
-            self.has_asked_config = true;
-            let address = address.to_owned();
-            self.pending.push(Box::pin(async move {
-                let configured = timeout(limit, connections.configured(&address, id)).await;
-                Response::Configured(configured.ok().and_then(Result::ok).unwrap_or_default())
-            }));
-        }
+        let local = self.seen.local_servers(Role::Broker).find(|it| it.1.endpoint == address);
+        let Some(id) = id.or(local.map(|it| it.0)) else { return };
+        let address = address.to_owned();
+        self.pending.push(Box::pin(async move {
+            let configured = timeout(limit, connections.configured(&address, id)).await;
+            Response::Configured(
+                address,
+                id,
+                configured.ok().and_then(Result::ok).unwrap_or_default(),
+            )
+        }));
+    }
+
+    /// Follows the request for the configuration, and reuses its connection to save a login.
+    fn ask_storage(&mut self, address: String) {
+        let (connections, limit) = (self.connections, self.limit());
+        self.pending.push(Box::pin(async move {
+            let storage = match timeout(limit, connections.storage(&address)).await {
+                Ok(storage) => storage.map_err(|error| format!("{error:#}")),
+                Err(_) => Err(Failure::timed_out(&address, limit).message),
+            };
+            Response::Storage(address, storage)
+        }));
     }
 
     fn ask_broker(&mut self, address: &str) {
@@ -420,7 +446,11 @@ impl<'a> Round<'a> {
         wrap: fn(String, Result<T, Failure>) -> Response,
     ) {
         // The request to a broker limits each of its round trips.
-        let limit = if role == Role::Broker { METADATA_TIMEOUT } else { self.limit() };
+        let limit = if role == Role::Broker {
+            METADATA_TIMEOUT.max(self.response_timeout)
+        } else {
+            self.limit()
+        };
         let address = address.to_owned();
         if address.is_empty()
             || self.asked.len() >= SERVERS_MAX
@@ -436,10 +466,11 @@ impl<'a> Round<'a> {
     }
 
     /// A later request may need its own login, so the limit grows with the time that the first one took.
+    /// Requests that start late end a third of a timeout after the first ones, but get half of it at least.
     fn limit(&self) -> Duration {
-        let left = DEADLINE.saturating_sub(self.start.elapsed());
-        let limit = left.clamp(RESPONSE_TIMEOUT / 2, RESPONSE_TIMEOUT);
-        (self.latency.unwrap_or_default() * LATENCY_FACTOR).clamp(limit, METADATA_TIMEOUT)
+        let full = self.response_timeout;
+        let limit = (full * 4 / 3).saturating_sub(self.start.elapsed()).clamp(full / 2, full);
+        (self.latency.unwrap_or_default() * LATENCY_FACTOR).min(METADATA_TIMEOUT).max(limit)
     }
 
     /// Reads the partitions from the active controller, or else from the best informed broker.
@@ -461,7 +492,8 @@ impl<'a> Round<'a> {
             partitions.filter(|it| it.misses_replicas()).map(|it| &*it.topic).collect();
         if !topics.is_empty() {
             let topics: Vec<&str> = topics.into_iter().take(TOPICS_MAX).collect();
-            let min_isr = timeout(CONFIGS_TIMEOUT, connections.min_isr(&broker, &topics)).await;
+            let min_isr =
+                timeout(self.response_timeout / 2, connections.min_isr(&broker, &topics)).await;
             seen.min_isr = min_isr.ok().and_then(Result::ok).unwrap_or_default();
         }
         seen

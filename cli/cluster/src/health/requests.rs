@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::{CALL_TIMEOUT, ClientError, Connection, Disks};
+use config::{Source, compared};
 use kafka::messages::describe_configs::DescribeConfigsResource;
 use kafka::messages::{DescribeConfigsRequest, MetadataRequest};
 use kafka::{ErrorCode, Request};
 
 use super::Contact;
-use super::observation::{Failure, Listing, Relayed, Storage, ZooKeeperMode};
+use super::observation::{Configured, Failure, Listing, Relayed, Storage, ZooKeeperMode};
 use crate::controllers::ControllerError;
 use crate::view::{QuorumView, View, describe_cluster};
 use crate::zookeeper;
@@ -23,13 +24,6 @@ const BROKER_RESOURCE: i8 = 4;
 /// Idle connections to brokers, so that repeated probes do not log in again.
 #[derive(Debug, Default)]
 pub(super) struct Connections(Mutex<BTreeMap<String, Vec<Connection>>>);
-
-/// Where a broker's configuration says that the metadata is.
-#[derive(Debug, Default)]
-pub(super) struct Configured {
-    pub controllers: Vec<String>,
-    pub zookeeper_connect: Option<String>,
-}
 
 impl Connections {
     pub(super) fn retain(&self, keep: impl Fn(&String) -> bool) {
@@ -81,6 +75,8 @@ impl Connections {
                 |all: &[String]| all.iter().map(|it| it.escape_debug().to_string()).collect();
             storage.full_directories = escaped(&report.full_directories);
             storage.corrupt = escaped(&report.corrupt);
+            storage.is_stopping = report.is_stopping;
+            storage.read_only = escaped(&report.read_only);
         }
         self.put(address, connection);
         Ok(storage)
@@ -110,18 +106,25 @@ impl Connections {
             "controller.quorum.voters",
             "zookeeper.connect",
         ];
-        let resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &keys)];
+        let all = Vec::from_iter(compared::keys().chain(keys));
+        let resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &all)];
         let request = DescribeConfigsRequest { resources, ..Default::default() };
         let response = self.call(address, &request).await?;
-        let [servers, voters, connect] = keys.map(|key| {
-            let mut configs = response.results.iter().flat_map(|it| &it.configs);
-            configs.find(|it| &*it.name == key).and_then(|it| it.value.as_deref())
-        });
+        let configs = || response.results.iter().flat_map(|it| &it.configs);
+        let value = |key: &str| configs().find(|it| &*it.name == key)?.value.as_deref();
+        let dynamic = configs().filter(|it| it.config_source == Source::DynamicDefault.wire_id());
+        let [servers, voters, connect] = keys.map(value);
+        let count = |list: Option<&str>| {
+            list.unwrap_or_default().split(',').filter(|it| !it.trim().is_empty()).count()
+        };
         let entries = servers.into_iter().chain(voters).flat_map(|list| list.split(','));
         let endpoints = entries.filter_map(|it| it.rsplit('@').next()).map(str::trim);
         Ok(Configured {
             controllers: endpoints.filter(|it| !it.is_empty()).map(str::to_owned).collect(),
             zookeeper_connect: connect.map(str::to_owned),
+            controller_count: count(servers).max(count(voters)),
+            compared: compared::values(value),
+            dynamic: dynamic.map(|it| it.name.to_string()).collect(),
         })
     }
 

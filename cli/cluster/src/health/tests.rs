@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::model::assess;
 use super::observation::{
-    Failure, Listing, Local, LocalServer, Observation, Relayed, ZooKeeperMode, ensemble_addresses,
+    Configured, Failure, Listing, Local, LocalServer, Observation, Relayed, Storage, ZooKeeperMode,
+    ensemble_addresses,
 };
 use super::{Contact, Health, StopCheck, Subject};
 use crate::state::{Mode, Role, ServerId};
@@ -275,7 +276,7 @@ fn a_running_server_can_stop_exactly_if_the_cluster_would_not_fail_without_it() 
 #[test]
 fn an_address_that_leads_to_another_broker_is_failing() {
     let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
-    let storage = super::observation::Storage { broker_id: Some(1), ..Default::default() };
+    let storage = Storage { broker_id: Some(1), ..Default::default() };
     seen.storage.insert("broker-2:1".into(), Ok(storage));
     let status = assess(&seen);
     assert_eq!((status.health, status.brokers[1].size_bytes), (Health::Failing, None));
@@ -439,6 +440,103 @@ fn servers_behind_a_firewall_are_unchecked_and_not_down() {
         let status = assess(&seen);
         let unchecked: Vec<Subject> = status.unchecked.iter().map(|it| it.subject).collect();
         assert_eq!((status.problems, unchecked), (vec![], vec![subject]));
+    }
+}
+
+fn settings(text: &str) -> config::Settings {
+    config::Settings::from_text(&format!("node.id=1\n{text}"), "test", &[]).unwrap()
+}
+
+fn configured(text: &str) -> Configured {
+    let settings = settings(text);
+    let compared = config::compared::values(|key| settings.string(key));
+    Configured { compared, controller_count: 3, ..Default::default() }
+}
+
+#[test]
+fn servers_that_disagree_on_a_setting_are_named() {
+    for mode in [Mode::Raft, Mode::ZooKeeper] {
+        let mut seen = World::new(mode, &[]).observe(Access::WithSecret);
+        assert_eq!(assess(&seen).uncompared.len(), 2);
+        let files = [(1, "log.retention.hours=-1"), (2, "log.retention.ms=-1"), (3, "")];
+        seen.configured = files.map(|(id, text)| (id, configured(text))).into();
+        seen.configured.get_mut(&1).unwrap().dynamic.insert("min.insync.replicas".into());
+        for reply in seen.controllers.values_mut().flatten() {
+            let own = if reply.answered_by == 102 { "super.users=User:a" } else { "" };
+            let file = settings(&format!("ssl.client.auth=required\nmin.insync.replicas=2\n{own}"));
+            for it in config::compared::of_controller(&file) {
+                let (key, is_default) = (it.key.into(), it.is_default);
+                reply.settings.push(grpc::Setting { key, value: it.value, is_default });
+            }
+        }
+        let status = assess(&seen);
+        let found = Vec::from_iter(status.problems.iter().filter_map(|it| it.split(';').next()));
+        let expected = [
+            "servers disagree on log.retention.ms: 604800000 on broker 3, but -1 on brokers 1, 2",
+            "servers disagree on super.users: User:a on controller 102, but empty on brokers 1, 2, 3 \
+             and controllers 101, 103",
+        ];
+        assert_eq!(found, expected);
+        assert_eq!((status.health, status.uncompared), (Health::Healthy, vec![]));
+    }
+}
+
+#[test]
+fn a_full_disk_is_the_named_cause_with_and_without_the_secret() {
+    for access in [Access::Local, Access::WithSecret, Access::WithoutSecret] {
+        let mut seen = World::new(Mode::Raft, &[]).observe(access);
+        let full = Storage {
+            full_directories: vec!["/disk".into()],
+            is_stopping: Some(true),
+            ..Default::default()
+        };
+        seen.view.as_mut().unwrap().brokers.get_mut(&2).unwrap().fenced = true;
+        seen.storage.insert("broker-2:1".into(), Ok(full.clone()));
+        assert_eq!(assess(&seen).problems[0], "broker 2 is fenced: out of disk space");
+
+        let leader = Storage { read_only: vec!["orders-0".into()], ..full };
+        seen.storage.insert("broker-1:1".into(), Ok(leader));
+        let status = assess(&seen);
+        assert_eq!(
+            (status.health, status.brokers[0].state),
+            (Health::Failing, BrokerState::Stopping)
+        );
+        assert_eq!(
+            status.problems[0],
+            "broker 1 rejects writes to orders-0 because a disk is full"
+        );
+    }
+    let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
+    let of_old_release = Storage { strays: Some(0), ..Default::default() };
+    seen.storage.insert("broker-1:1".into(), Ok(of_old_release));
+    assert_eq!(assess(&seen).unchecked[0].summary, "1 broker was not checked for full disks");
+}
+
+#[test]
+fn a_bootstrap_address_without_a_broker_is_reported() {
+    let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithSecret);
+    seen.bootstrap = vec!["broker-1:1".into(), "other:1".into()];
+    seen.brokers.insert("other:1".into(), failure(Contact::Refused));
+    let summary = "no broker of this cluster responds at other:1";
+    assert_eq!(assess(&seen).unchecked[0].summary, summary);
+    seen.configured.insert(1, configured("default.replication.factor=4"));
+    let status = assess(&seen);
+    assert_eq!((status.health, &*status.reasons[0].summary), (Health::Degraded, summary));
+}
+
+#[test]
+fn a_quorum_that_was_recovered_with_one_voter_is_degraded() {
+    let world = World::new(Mode::Raft, &[ServerId::controller(102)]);
+    for access in [Access::WithSecret, Access::WithoutSecret] {
+        let (mut seen, mut alone) = (world.observe(access), world.reply(101));
+        alone.members.truncate(1);
+        seen.relayed = Relayed::Described(QuorumView::of_reply(&alone));
+        seen.controllers.values_mut().flatten().for_each(|it| *it = alone.clone());
+        assert_eq!(assess(&seen).health, Health::Healthy);
+        seen.configured.insert(1, configured(""));
+        let status = assess(&seen);
+        assert_eq!(status.health, Health::Degraded);
+        assert!(status.problems[0].starts_with("the quorum has 1 voter"), "{:?}", status.problems);
     }
 }
 

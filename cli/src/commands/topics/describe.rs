@@ -74,7 +74,7 @@ enum State {
     UnderReplicated,
     /// The ISR is below `min.insync.replicas`. Reads and `acks=1` writes work, but `acks=all` fails.
     UnderMinIsr,
-    /// There is no leader.
+    /// There is no leader, or the leader has no log.
     Offline,
 }
 
@@ -128,7 +128,7 @@ impl Describe {
         let mut client = common.client().await?;
         let names = self.name.map(|name| vec![name]);
         let metadata = client.metadata(names.as_deref()).await?;
-        let disks = client.disks_by_broker().await;
+        let (disks, lost) = tokio::join!(client.disks_by_broker(), client.offline_replicas());
         let mut topics = Vec::new();
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -140,6 +140,13 @@ impl Describe {
             for it in &mut description.partitions {
                 if it.state == State::UnderReplicated && it.isr.len() < minimum {
                     it.state = State::UnderMinIsr;
+                }
+                // Below janus.version 4, a broker can lead a partition whose log it has lost.
+                let has_no_log = |id: &i32| lost.contains(&(*id, name.to_owned(), it.partition));
+                if let Some(leader) = it.leader.filter(has_no_log) {
+                    it.state = State::Offline;
+                    it.offline_replicas.retain(|id| *id != leader);
+                    it.offline_replicas.push(leader);
                 }
                 let disk = it.leader.and_then(|leader| disks.get(&leader));
                 let size = disk.and_then(|it_| it_.replicas.get(&(name.to_owned(), it.partition)));

@@ -70,6 +70,7 @@ pub struct ControllerService {
     pub(crate) rejected_brokers: RejectedBrokers,
     pub(crate) collection: Collection,
     pub(crate) access: AccessControl,
+    pub(crate) settings: Vec<grpc::Setting>,
 }
 
 /// Tracks when a broker last asked this controller which one is active. Brokers ask when they get
@@ -288,6 +289,7 @@ impl grpc::controller_server::Controller for ControllerService {
             committed_offset,
             members,
             zookeeper_connect,
+            settings: if request.include_settings { self.settings.clone() } else { Vec::new() },
             answered_by: self.id,
             rejected_brokers: self.rejected_brokers.describe(Instant::now()),
             sought_by_brokers: self.broker_lookups.is_recent(),

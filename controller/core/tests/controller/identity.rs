@@ -26,6 +26,7 @@ async fn describe(controller: &TestController, from: Option<(i32, &Mark)>) -> De
     let request = DescribeQuorumRequest {
         cluster_id: CLUSTER.into(),
         seeks_active: from.is_some(),
+        include_settings: false,
         report: from.map(|(node_id, it)| StoreReport { node_id, mark: frame::encode(it).into() }),
     };
     let mut client = controller.client(Credentials::none()).await;

@@ -72,6 +72,18 @@ async fn unsupported_metadata_is_rejected_by_name_unless_it_is_ignored() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_marker_without_work_is_accepted() {
+    for (path, data) in [
+        ("/migration", ""),
+        ("/admin/reassign_partitions", ""),
+        ("/admin/reassign_partitions", r#"{"version":1,"partitions":[]}"#),
+    ] {
+        let (config, _) = tree(path, data, &PERSISTENT).await;
+        Controller::start(config).await.leads(ANY).await;
+    }
+}
+
 const DENIAL: &str = r#"{"version":1,"acls":[{"principal":"User:a","permissionType":"Deny","operation":"Read","host":"*"}]}"#;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,12 +1,12 @@
 //! The rules for brokers, their disks and their partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::words::plural;
 
-use super::{Rules, is_under_min_isr, some, were};
+use super::{Rules, is_under_min_isr, printable, some, were};
 use crate::health::Health::{Degraded, Failing, Healthy};
-use crate::health::observation::failures;
+use crate::health::observation::{Storage, contact, failures};
 use crate::health::{Contact, Subject};
 use crate::status::{BrokerState, BrokerStatus};
 use crate::view::PartitionView;
@@ -36,19 +36,34 @@ impl Rules<'_> {
             self.add(Failing, Subject::Brokers, "no broker is serving");
         }
         let reason = self.add_servers(Degraded, Subject::Brokers, &down, ("is down", "are down"));
-        if let Some(reason) = reason.filter(|_| status.is_local) {
-            match down[..] {
-                [id] => reason.advice(format!("`janus start broker {id}` starts it")),
-                _ => reason.advice("`janus start all` starts them"),
-            };
+        match (reason, &down[..]) {
+            (Some(reason), [id]) if status.is_local => {
+                reason.advice(format!("`janus start broker {id}` starts it"));
+            }
+            (Some(reason), _) if status.is_local => {
+                reason.advice("`janus start all` starts them");
+            }
+            (Some(reason), [id]) if status.controller.is_some() => {
+                reason.advice(format!(
+                    "start it or, if it is lost, replace it or run `janus brokers drain {id}`"
+                ));
+            }
+            _ => {}
         }
         let of_state = |state| ids(&|it| it.state == state && !is_down(it));
-        let fenced = of_state(BrokerState::Fenced);
-        if let Some(reason) =
-            self.add_servers(Degraded, Subject::Brokers, &fenced, ("is fenced", "are fenced"))
-        {
-            reason
-                .detail("unreachable, starting, out of disk space, or running an outdated release");
+        for (state, verbs) in [
+            (BrokerState::Fenced, ("is fenced", "are fenced")),
+            (BrokerState::Stopping, ("is stopping", "are stopping")),
+        ] {
+            let mut causes: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+            for broker in status.brokers.iter().filter(|it| it.state == state && !is_down(it)) {
+                causes.entry(self.cause(broker)).or_default().push(broker.id);
+            }
+            for ((detail, advice), ids) in causes {
+                if let Some(reason) = self.add_servers(Degraded, Subject::Brokers, &ids, verbs) {
+                    reason.detail(detail).advice = advice.map(str::to_owned);
+                }
+            }
         }
         let silent = ids(&|it| it.state == BrokerState::Running && it.contact.is_lost());
         for (ids, verbs) in [
@@ -57,9 +72,18 @@ impl Rules<'_> {
         ] {
             self.add_servers(Degraded, Subject::Brokers, &ids, verbs);
         }
-        let (stopping, verbs) = (of_state(BrokerState::Stopping), ("is stopping", "are stopping"));
-        if let Some(reason) = self.add_servers(Degraded, Subject::Brokers, &stopping, verbs) {
-            reason.detail("in a graceful shutdown, or serving only reads because a disk is full");
+        // Only the controllers' metadata has broker epochs, and shows a controlled shutdown.
+        let unreported = ids(&|it| {
+            it.state == BrokerState::Running
+                && it.epoch.is_none()
+                && self
+                    .storage(it)
+                    .is_some_and(|it| it.strays.is_some() && it.is_stopping.is_none())
+        });
+        if !unreported.is_empty() {
+            let summary =
+                format!("{} not checked for full disks", were(unreported.len(), "broker"));
+            self.skip(Subject::Brokers, summary, "before Janus 0.3.0, that needs --secret-file");
         }
         let unasked = ids(&|it| {
             it.state == BrokerState::Running
@@ -74,10 +98,73 @@ impl Rules<'_> {
         }
     }
 
+    fn storage(&self, broker: &BrokerStatus) -> Option<&Storage> {
+        let storage = self.seen.storage.get(&format!("{}:{}", broker.host, broker.port))?;
+        storage.as_ref().ok().filter(|it| it.broker_id.is_none_or(|id| id == broker.id))
+    }
+
+    /// Why a broker is fenced or stopping, as far as that was observed, and what to do.
+    fn cause(&self, broker: &BrokerStatus) -> (&'static str, Option<&'static str>) {
+        let reports_disks = self.storage(broker).is_some_and(|it| it.is_stopping.is_some());
+        match broker.state {
+            _ if !broker.full_directories.is_empty() => ("out of disk space", None),
+            BrokerState::Stopping if reports_disks => ("in a graceful shutdown", None),
+            BrokerState::Stopping => {
+                ("in a graceful shutdown, or serving only reads because a disk is full", None)
+            }
+            _ if broker.contact.is_lost() => (
+                "unreachable, hanging or still starting",
+                Some(
+                    "check the machine and the log; `janus brokers drain` moves the replicas of a lost broker",
+                ),
+            ),
+            _ if reports_disks => (
+                "responding to clients, but not active in the controller",
+                Some("check the log, and the connection to the controllers"),
+            ),
+            _ => ("unreachable, starting, out of disk space, or running an outdated release", None),
+        }
+    }
+
+    /// A broker that has never started is not in the metadata, so only the bootstrap list shows it.
+    pub(super) fn unknown_brokers(&mut self) {
+        let (status, seen) = (self.status, self.seen);
+        let is_known = |address: &str| {
+            status.brokers.iter().any(|it| format!("{}:{}", it.host, it.port) == address)
+        };
+        let lost = seen.bootstrap.iter().filter(|it| contact(&seen.brokers, it).is_lost());
+        let unknown = Vec::from_iter(lost.clone().filter(|it| !is_known(it)));
+        // An address may be another name of a broker that is already reported.
+        let reported = status.brokers.iter().filter(|it| it.contact != Contact::Responding).count();
+        if unknown.is_empty() || status.brokers.is_empty() || lost.count() <= reported {
+            return;
+        }
+        let factors =
+            seen.configured.values().map(|it| it.compared.get("default.replication.factor"));
+        let factor = factors.filter_map(|it| it?.parse::<usize>().ok()).max().unwrap_or(1);
+        let summary = format!("no broker of this cluster responds at {}", some(&unknown));
+        let advice = "start that broker and read its log, or correct the bootstrap list";
+        if status.brokers.len() < factor {
+            let count = status.brokers.len();
+            self.add(Degraded, Subject::Brokers, summary)
+                .detail(format!("new topics need {factor} brokers, and the cluster has {count}"))
+                .advice(advice);
+        } else {
+            self.skip(Subject::Brokers, printable(summary), advice);
+        }
+    }
+
     pub(super) fn disks(&mut self) {
         let status = self.status;
         for broker in &status.brokers {
             self.logs(broker);
+            if let Some(storage) = self.storage(broker).filter(|it| !it.read_only.is_empty()) {
+                let what = format!(
+                    "rejects writes to {} because a disk is full",
+                    some(&storage.read_only)
+                );
+                self.add_servers(Failing, Subject::Disks, &[broker.id], (&what, ""));
+            }
             if let Some(directory) = &broker.failed_directory {
                 let what = format!("cannot use {}", directory.display());
                 self.add_servers(Degraded, Subject::Disks, &[broker.id], (&what, ""));

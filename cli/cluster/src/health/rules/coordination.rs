@@ -1,6 +1,6 @@
 //! The rules for the metadata store, the ZooKeeper ensemble and the controllers.
 
-use client::words::list;
+use client::words::{list, plural};
 
 use super::{Rules, broker_is_controller, some, were};
 use crate::health::Health::{Degraded, Failing, Healthy};
@@ -67,6 +67,7 @@ impl Rules<'_> {
         let (status, seen) = (self.status, self.seen);
         let is_known = match seen.relayed {
             _ if status.is_local || status.quorum.is_some() => true,
+            _ if seen.named_cluster_id.is_some() => true,
             Relayed::TimedOut => true,
             Relayed::Unsupported => !broker_is_controller(seen),
             _ => false,
@@ -155,6 +156,30 @@ impl Rules<'_> {
                 }
             }
         }
+    }
+
+    /// A recovery removes the lost voters from the quorum, so only the brokers' files still list them.
+    pub(super) fn missing_voters(&mut self) {
+        let (status, seen) = (self.status, self.seen);
+        let is_raft = status.mode.as_deref() == Some("raft")
+            || seen.relayed.view().is_some_and(|it| it.has_fetch_times());
+        let listed = seen.configured.values().map(|it| it.controller_count).max().unwrap_or(0);
+        if status.is_local
+            || !is_raft
+            || status.controller.is_none()
+            || listed <= status.controllers.len()
+        {
+            return;
+        }
+        let voters = self.controllers.seats.len();
+        let is_fragile = voters < 3 && listed >= 3;
+        let summary = format!(
+            "the quorum has {}, but brokers are configured with {listed} controllers",
+            plural(voters, "voter")
+        );
+        self.add(if is_fragile { Degraded } else { Healthy }, Subject::Controllers, summary)
+            .advice("start the others and run `janus quorum add`, or remove them from the brokers' files")
+            .detail = is_fragile.then(|| "it tolerates no failure".to_owned());
     }
 
     pub(super) fn unchecked_coordination(&mut self) {

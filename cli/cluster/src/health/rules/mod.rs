@@ -16,6 +16,7 @@ mod addresses;
 mod brokers;
 mod coordination;
 mod healing;
+mod settings;
 
 /// How many names a sentence lists.
 const NAMES_MAX: usize = 3;
@@ -36,21 +37,25 @@ pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &Contr
         rules.ensemble();
         rules.active_controller();
         rules.other_controllers();
+        rules.missing_voters();
         rules.advertised_addresses();
         rules.rejected_brokers();
         rules.brokers();
         rules.healing();
+        rules.unknown_brokers();
         rules.disks();
         rules.partitions();
         rules.blocked_elections();
         rules.unchecked_coordination();
+        rules.settings();
     }
+    let uncompared = rules.uncompared();
     let Rules { mut reasons, unchecked, .. } = rules;
     // The sort is stable, so that a cause comes before its effects.
     reasons.sort_by_key(|it| Reverse(it.severity));
     status.health = reasons.first().map_or(Healthy, |it| it.severity);
     status.problems = reasons.iter().map(ToString::to_string).collect();
-    (status.reasons, status.unchecked) = (reasons, unchecked);
+    (status.reasons, status.unchecked, status.uncompared) = (reasons, unchecked, uncompared);
 }
 
 /// Whether one of the brokers is the active controller, as in Apache Kafka with ZooKeeper.
@@ -142,18 +147,33 @@ impl Rules<'_> {
         if seen.listing.is_some() {
             return false;
         }
+        let knows_controllers = seen.named_cluster_id.is_some();
+        if knows_controllers {
+            self.store();
+            self.ensemble();
+            self.active_controller();
+            self.other_controllers();
+        }
         let messages: Vec<&str> = failures(&seen.brokers).map(|it| it.message.as_str()).collect();
         let advice = match failures(&seen.brokers).all(|it| it.contact == Contact::Refused) {
             true => "check the address, and that the brokers are running",
+            false if knows_controllers && status.controller.is_none() => {
+                "a broker that has restarted does not serve until a controller is active"
+            }
+            false if knows_controllers => "check the network, or raise --response-timeout-ms",
             false => {
                 "a broker that has just started does not respond until a controller is active, \
-                      so check the controllers as well as the network"
+                      so check the controllers with `janus status --controllers ID@HOST:PORT,... \
+                      --cluster-id ID`; for a slow network or login, raise its --response-timeout-ms"
             }
         };
         self.add(Failing, Subject::Brokers, "no broker is reachable")
             .detail(some(&messages))
             .advice(advice);
-        let summary = "the controllers, disks and partitions were not checked";
+        let summary = match knows_controllers {
+            true => "the disks and partitions were not checked",
+            false => "the controllers, disks and partitions were not checked",
+        };
         self.skip(Subject::Cluster, summary, "they are found through the brokers");
         true
     }

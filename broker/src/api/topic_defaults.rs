@@ -1,0 +1,48 @@
+//! The partition count and replication factor of a topic that CreateTopics requests without them.
+//!
+//! Kafka reads them from the controller's file in KRaft mode, and from a broker's file with
+//! ZooKeeper. So the controller's value applies if it sets one, and otherwise this broker's.
+
+use std::time::Duration;
+
+use metadata::control::CreateTopic;
+
+use super::Context;
+use super::forward::while_lease_valid;
+use crate::control::SubmitError;
+
+const PARTITIONS: &str = "num.partitions";
+const FACTOR: &str = "default.replication.factor";
+
+/// Fills in the defaults that only this broker sets.
+pub(super) async fn apply(
+    context: &Context,
+    topics: &mut [CreateTopic],
+    timeout: Duration,
+) -> Result<(), SubmitError> {
+    let settings = &context.broker.settings;
+    let needs_default = |it: &CreateTopic| {
+        it.assignments.is_empty()
+            && ((it.partitions == -1 && settings.is_set(PARTITIONS))
+                || (it.replication_factor == -1 && settings.is_set(FACTOR)))
+    };
+    if timeout.is_zero() || !topics.iter().any(needs_default) {
+        return Ok(());
+    }
+    let controller = context.broker.membership.controller.describe_quorum(timeout);
+    let controller = while_lease_valid(context, controller).await?;
+    // A controller of an earlier release reports no settings, and keeps deciding.
+    let own = |key: &str| {
+        let is_unset = controller.settings.iter().any(|it| it.key == key && it.is_default);
+        if is_unset { settings.i32(key) } else { -1 }
+    };
+    for topic in topics.iter_mut().filter(|it| needs_default(it)) {
+        if topic.partitions == -1 {
+            topic.partitions = own(PARTITIONS);
+        }
+        if topic.replication_factor == -1 {
+            topic.replication_factor = i16::try_from(own(FACTOR)).unwrap_or(i16::MAX);
+        }
+    }
+    Ok(())
+}

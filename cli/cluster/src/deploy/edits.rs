@@ -1,0 +1,102 @@
+//! Combines generated properties with the operator's edits, key by key.
+//!
+//! An edit is a difference between a host's file and its baseline, the text that was last generated
+//! for it. Messages name keys but no values, which may be passwords.
+
+use std::collections::BTreeSet;
+
+use client::words::list;
+use config::{PropertiesFile, compared};
+
+use crate::Usage;
+
+pub(super) const SHARED_FILE: &str = "cluster.properties";
+
+const VOTERS: &str = "controller.quorum.voters";
+const CONNECT: &str = "zookeeper.connect";
+/// These follow from the hosts, their roles and the mode.
+pub(super) const TOPOLOGY: [&str; 3] = ["controller.quorum.bootstrap.servers", VOTERS, CONNECT];
+/// These differ from host to host.
+pub(super) const IDENTITY: [&str; 4] =
+    ["node.id", "broker.id", "broker.rack", "advertised.listeners"];
+
+/// A file of an existing host, after the merge.
+pub(super) struct Merged<'a> {
+    pub host: &'a str,
+    pub file: PropertiesFile,
+    pub generated: PropertiesFile,
+}
+
+/// Applies the changes from `baseline` to `generated` to `file`. An edited key keeps its value,
+/// except for the lists of controllers.
+pub(super) fn merge(
+    file: &mut PropertiesFile,
+    baseline: &PropertiesFile,
+    generated: &PropertiesFile,
+    shared: &PropertiesFile,
+) {
+    for key in generated.keys().chain(baseline.keys()) {
+        let (own, old, new) = (file.get(key), baseline.get(key), generated.get(key));
+        // An edited connect string names the ensemble that has the metadata.
+        let is_binding = TOPOLOGY.contains(&key) && old != new && (key != CONNECT || new.is_none());
+        if own == old || is_binding || (own.is_none() && shared.get(key).is_some()) {
+            file.copy_key(key, generated);
+        }
+    }
+    if generated.get(VOTERS).is_some() && file.get(CONNECT).is_some() {
+        file.remove(VOTERS);
+    }
+}
+
+impl Merged<'_> {
+    /// The edited keys that take precedence over the description.
+    pub(super) fn overrides(&self, shared: &PropertiesFile) -> BTreeSet<&str> {
+        let is_described = |key: &&str| TOPOLOGY.contains(key) || shared.get(key).is_some();
+        self.edited_keys().filter(is_described).collect()
+    }
+
+    fn edited_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = self.file.keys().chain(self.generated.keys());
+        keys.filter(|key| self.file.get(key) != self.generated.get(key))
+    }
+
+    /// Whether the value of `key` contains this host's name.
+    fn names_itself(&self, key: &str) -> bool {
+        let is_separator = |it: char| !it.is_alphanumeric() && !".-_".contains(it);
+        self.file.get(key).is_some_and(|value| {
+            value.contains(&format!("[{}]", self.host))
+                || value.split(is_separator).any(|word| word == self.host)
+        })
+    }
+}
+
+/// Gives a new server the edits that all existing servers of its role share. Returns the other
+/// edited keys, and fails if one of them could lose data or weaken security.
+pub(super) fn inherit<'a>(
+    file: &mut PropertiesFile,
+    others: &'a [Merged<'_>],
+    shared: &PropertiesFile,
+) -> Result<Vec<&'a str>, Usage> {
+    let mut omitted = Vec::new();
+    for key in BTreeSet::from_iter(others.iter().flat_map(|it| it.edited_keys())) {
+        let is_compared = compared::keys().any(|it| it == key);
+        let is_common = others.iter().all(|it| it.file.get(key) == others[0].file.get(key));
+        let is_own = IDENTITY.contains(&key)
+            || (!is_compared
+                && !TOPOLOGY.contains(&key)
+                && others.iter().all(|it| it.names_itself(key)));
+        if is_common && !is_own {
+            file.copy_key(key, &others[0].file);
+        } else if is_compared && shared.get(key).is_none() {
+            let edited = others.iter().filter(|it| it.file.get(key) != it.generated.get(key));
+            return Err(Usage::new(format!(
+                "the existing hosts disagree on {key}, which is edited for {}; set the value for \
+                 new hosts in {SHARED_FILE}",
+                list(edited.map(|it| it.host))
+            )));
+        } else if shared.get(key).is_none() {
+            omitted.push(key);
+        }
+    }
+    Ok(omitted)
+}

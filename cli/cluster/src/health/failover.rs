@@ -1,0 +1,70 @@
+//! Gives a failover that has just begun a moment to finish, before the cluster counts as failing.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::time::{Instant, sleep};
+
+use super::Health;
+use crate::status::{BrokerState, Status};
+
+/// A controller replaces the leaders of a killed broker in less.
+const GRACE: Duration = Duration::from_millis(300);
+
+/// A cluster whose status can be taken.
+pub(super) trait Sample {
+    async fn sample(&mut self) -> Result<Status>;
+}
+
+/// Takes a second sample if the first shows a dead leader that a controller is about to replace.
+pub(super) async fn settled(cluster: &mut impl Sample) -> Result<Status> {
+    let start = Instant::now();
+    let status = cluster.sample().await?;
+    let is_failing_over = status.health == Health::Failing
+        && status.controller.is_some()
+        && status.brokers.iter().any(|it| it.state == BrokerState::Down && it.leaders > 0);
+    if !is_failing_over || start.elapsed() > GRACE {
+        return Ok(status);
+    }
+    sleep(GRACE).await;
+    cluster.sample().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::{ActiveController, BrokerStatus};
+
+    struct Failover {
+        ends_at: Instant,
+        controller: Option<ActiveController>,
+    }
+
+    impl Sample for Failover {
+        async fn sample(&mut self) -> Result<Status> {
+            let (health, leaders) = match Instant::now() < self.ends_at {
+                true => (Health::Failing, 1),
+                false => (Health::Degraded, 0),
+            };
+            let brokers =
+                vec![BrokerStatus { state: BrokerState::Down, leaders, ..Default::default() }];
+            Ok(Status { health, brokers, controller: self.controller, ..Default::default() })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_failover_that_outlasts_the_grace_period_is_failing() {
+        let active = Some(ActiveController { id: 101, epoch: 1 });
+        for (failover_ms, controller, expected) in [
+            (0, active, (Health::Degraded, 0)),
+            (299, active, (Health::Degraded, 300)),
+            (301, active, (Health::Failing, 300)),
+            (299, None, (Health::Failing, 0)),
+        ] {
+            let start = Instant::now();
+            let ends_at = start + Duration::from_millis(failover_ms);
+            let status = settled(&mut Failover { ends_at, controller }).await.unwrap();
+            assert_eq!((status.health, start.elapsed().as_millis()), expected);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The settings that the servers of a cluster should agree on: those for retention, durability,
+//! deletion, topic defaults and security.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::topic::in_units_of;
+use crate::{STANDARD_AUTHORIZER, Scope, Settings, Type, server_key, topic_keys};
+
+/// Compared among all servers that read them.
+const CLUSTER_WIDE: &[&str] = &[
+    "log.retention.ms",
+    "log.retention.bytes",
+    "log.cleanup.policy",
+    "log.cleaner.enable",
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.min.compaction.lag.ms",
+    "log.cleaner.max.compaction.lag.ms",
+    "log.message.timestamp.type",
+    "offsets.retention.minutes",
+    "producer.id.expiration.ms",
+    "transactional.id.expiration.ms",
+    "log.flush.interval.messages",
+    "log.flush.interval.ms",
+    "min.insync.replicas",
+    "unclean.leader.election.enable",
+    "janus.unclean.recovery.timeout.ms",
+    "janus.healing.enable",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+    "transaction.state.log.min.isr",
+    "delete.topic.enable",
+    "auto.create.topics.enable",
+    "default.replication.factor",
+    "num.partitions",
+    "message.max.bytes",
+    "authorizer.class.name",
+    "super.users",
+    "allow.everyone.if.no.acl.found",
+    "janus.authorizer.audit.only",
+];
+
+/// Compared only within a role, because brokers and controllers have different listeners.
+pub const PER_ROLE: &[&str] = &[
+    "listener.security.protocol.map",
+    "sasl.enabled.mechanisms",
+    "ssl.client.auth",
+    "ssl.principal.mapping.rules",
+    "zookeeper.set.acl",
+    "janus.insecure",
+    "janus.cluster.secret.optional",
+    "janus.controller.ssl.optional",
+    "janus.sasl.oauthbearer.allow.unsigned",
+];
+
+/// A setting that a controller reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reported {
+    pub key: &'static str,
+    pub value: String,
+    pub is_default: bool,
+}
+
+/// The keys that [`values`] reads. None is a password.
+pub fn keys() -> impl Iterator<Item = &'static str> {
+    CLUSTER_WIDE.iter().chain(PER_ROLE).flat_map(|name| synonyms(name))
+}
+
+/// The compared settings of one server, written so that equivalent values are equal. For example,
+/// `log.retention.hours=1` becomes `log.retention.ms=3600000`. `lookup` must include defaults.
+pub fn values<'a>(lookup: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static str, String> {
+    let value = |name: &'static str| {
+        let (found, value) = synonyms(name).into_iter().find_map(|it| Some((it, lookup(it)?)))?;
+        let key = server_key(name)?;
+        server_key(found)?.validate(value).ok()?;
+        let value = in_units_of(key, found, value.trim());
+        Some(match (name, key.kind) {
+            ("super.users", _) => sorted(&value, ";"),
+            ("authorizer.class.name", _) if value.ends_with(".AclAuthorizer") => {
+                STANDARD_AUTHORIZER.to_owned()
+            }
+            ("listener.security.protocol.map", _) => sorted(&value.to_uppercase(), ","),
+            (_, Type::List) => sorted(&value, ","),
+            (_, Type::Boolean) => value.to_lowercase(),
+            _ => value.parse::<i64>().map_or(value, |number| number.to_string()),
+        })
+    };
+    CLUSTER_WIDE.iter().chain(PER_ROLE).filter_map(|name| Some((*name, value(name)?))).collect()
+}
+
+/// The compared settings that a controller reads.
+pub fn of_controller(settings: &Settings) -> Vec<Reported> {
+    let read = keys().filter(|key| server_key(key).is_some_and(|it| it.scope != Scope::Broker));
+    let report = |key: &'static str| {
+        let value = settings.string(key)?.to_owned();
+        Some(Reported { key, value, is_default: !settings.is_set(key) })
+    };
+    read.filter_map(report).collect()
+}
+
+/// The key, followed by those that apply if it is not set.
+fn synonyms(name: &'static str) -> Vec<&'static str> {
+    let family = topic_keys().find(|it| it.synonyms.first() == Some(&name));
+    family.map_or_else(|| vec![name], |it| it.synonyms.to_vec())
+}
+
+fn sorted(list: &str, separator: &str) -> String {
+    let elements = list.split(separator).map(str::trim).filter(|it| !it.is_empty());
+    Vec::from_iter(BTreeSet::from_iter(elements)).join(separator)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(text: &str) -> BTreeMap<&'static str, String> {
+        let settings = Settings::from_text(&format!("node.id=1\n{text}"), "test", &[]).unwrap();
+        values(|key| settings.string(key))
+    }
+
+    #[test]
+    fn every_key_has_a_default_and_none_is_a_password() {
+        assert_eq!(of("").len(), CLUSTER_WIDE.len() + PER_ROLE.len());
+        assert!(keys().all(|key| !server_key(key).unwrap().is_sensitive()));
+    }
+
+    #[test]
+    fn equivalent_spellings_are_equal() {
+        for (one, other) in [
+            ("log.retention.hours=1", "log.retention.minutes=60"),
+            ("log.retention.hours=-1", "log.retention.ms=-1"),
+            ("log.cleanup.policy=compact,delete", "log.cleanup.policy=delete, compact"),
+            ("super.users=User:a;User:b", "super.users=User:b; User:a;"),
+            ("delete.topic.enable=FALSE", "delete.topic.enable=false"),
+        ] {
+            assert_eq!(of(one), of(other));
+            assert_ne!(of(one), of(""));
+        }
+    }
+}

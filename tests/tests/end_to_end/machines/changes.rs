@@ -1,0 +1,116 @@
+//! Changes the settings, disks, controllers and mode of a deployment, as its guide describes.
+
+use std::fs;
+
+use serde_json::json;
+use tests::{Machines, Mode, eventually, host, with_secured_machines_in};
+
+/// Returns the warnings.
+fn update(machines: &Machines, flags: &str) -> String {
+    let update = machines.janus(&format!("deploy update {flags} --out"));
+    update.argument(machines.deployment()).run().success().stderr
+}
+
+fn install(machines: &Machines, number: usize, flags: &str) {
+    machines.copy_files(number);
+    machines.administer(number, &format!("./start {flags}"));
+}
+
+fn wait_for_problem(machines: &Machines, text: &str) {
+    machines.wait_for_status(text, |it| it["problems"].to_string().contains(text));
+}
+
+#[test]
+fn settings_and_a_disk_are_installed_without_losing_edits() {
+    let name = "machines::changes::settings_and_a_disk_are_installed_without_losing_edits";
+    with_secured_machines_in(Mode::Raft, name, |machines| {
+        machines.wait_for_status("nothing is wrong or left out", |status| {
+            ["problems", "unchecked", "uncompared"].iter().all(|it| status[it] == json!([]))
+        });
+        let shared = "log.retention.hours=-1\nlog.dirs = /var/lib/janus/broker, /disk1\n";
+        fs::write(machines.deployment().join("cluster.properties"), shared).unwrap();
+        assert_eq!(update(machines, ""), "");
+
+        machines.copy_files(1);
+        machines.administer(
+            1,
+            "mkdir -p -m 700 /disk1/lost+found; echo '#' >>/etc/janus/broker.properties",
+        );
+        let error = machines.shell(1, "./start --update").run().failure(1);
+        assert!(error.contains("may have been edited on this host"), "{error}");
+        machines.administer(1, "./start --overwrite; test ! -e /disk1/meta.properties");
+        machines.administer(1, "./start --format; systemctl restart janus-broker");
+        wait_for_problem(
+            machines,
+            "log.retention.ms: -1 on broker 1, but 604800000 on brokers 2, 3",
+        );
+        machines.janus("status --wait").success();
+
+        machines.expect_error("log directory /disk1 is offline");
+        for (cause, advice) in [
+            ("rm -r /etc/systemd/system/janus-broker.service.d", "ReadWritePaths"),
+            ("./start; chown -R root:root /disk1", "chown -R janus:janus"),
+        ] {
+            machines.kill_unit(1, "janus-broker");
+            machines.administer(1, &format!("{cause}; systemctl start janus-broker"));
+            eventually(advice, || {
+                fs::read_to_string(machines.log(1, "janus-broker"))
+                    .ok()
+                    .filter(|it| it.contains(advice))
+            });
+        }
+        // systemd reports the process id 0 for a unit that has exited.
+        let error =
+            machines.shell(1, "echo 'echo 0' >>/usr/local/bin/systemctl; ./start").run().failure(1);
+        assert!(error.contains("exited after its start"), "{error}");
+        let other = format!("rm /etc/janus/cluster-id; echo {} >host; ./start", host(2));
+        assert!(machines.shell(1, &other).run().failure(1).contains("is another machine"));
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed() {
+    let name = "machines::changes::soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed";
+    with_secured_machines_in(Mode::Raft, name, |machines| {
+        let janus = |words: &str| machines.janus(words).success();
+        janus("status --wait");
+        janus("topics create orders");
+        machines.janus("produce orders").input("kept\n").success();
+        machines.generate(4);
+        machines.add(4);
+
+        let hosts = [2, 3, 4].map(host);
+        let warnings = update(machines, &format!("--controllers {}", hosts.join(",")));
+        assert!(warnings.contains("but the files have [102, 103, 104]"), "{warnings}");
+        install(machines, 4, "--update");
+        eventually("the controller is added", || {
+            machines
+                .janus(&format!("quorum add 104@{}:9093", host(4)))
+                .run()
+                .status
+                .success()
+                .then_some(())
+        });
+        machines.administer(1, "systemctl disable --now janus-controller");
+        janus("quorum remove 101");
+        (1..=3).for_each(|it| install(machines, it, "--update"));
+        assert!(!machines.is_running(1, "janus-controller"));
+        machines.roll(|_| {});
+
+        update(machines, &format!("--ensemble {}", hosts.join(",")));
+        (2..=4).for_each(|it| install(machines, it, "--update"));
+        let target = format!("--to zookeeper --zookeeper {}:2181/janus", hosts.join(":2181,"));
+        eventually("the ensemble serves", || {
+            machines.janus(&format!("mode plan {target}")).run().status.success().then_some(())
+        });
+        janus(&format!("mode switch {target}"));
+        assert!(update(machines, "").contains("the cluster runs in zookeeper mode"));
+        update(machines, "--mode zookeeper");
+
+        machines.replace(3);
+        let status = machines.wait_for_status("all is well", |it| it["problems"] == json!([]));
+        assert_eq!(status["zookeeper"]["servers"].as_array().unwrap().len(), 3);
+        assert_eq!(janus("consume orders --from-beginning --until-end"), "kept\n");
+    });
+}

@@ -1,0 +1,254 @@
+//! Follows the recovery runbooks on three machines with TLS, SCRAM, ACLs and two disks per broker.
+
+use std::cell::Cell;
+use std::fs;
+
+use tests::manual::{Example, examples};
+use tests::{Machines, Mode, Program, binaries, eventually, host, with_secured_machines_in};
+
+const RECOVERY: &str = "docs/operations/recovery.md";
+const BROKER: &str = "janus-broker";
+const CONTROLLER: &str = "janus-controller";
+const ALL: &[usize] = &[1, 2, 3];
+
+/// An operator with the manual and the variables that it asks for.
+struct Operator<'a> {
+    machines: &'a Machines,
+    variables: Vec<(&'static str, String)>,
+    records: Cell<usize>,
+}
+
+/// The steps of a runbook for a deployed cluster.
+fn steps(page: &str, heading: &str) -> Vec<Example> {
+    let mut steps = examples(page);
+    steps.retain(|it| it.heading == heading && (it.is_for_machine || !it.is_for_local));
+    assert!(!steps.is_empty(), "{page} has no runbook {heading}");
+    for step in &mut steps {
+        // Which copy is the newest depends on the incident. The tests of local clusters check those lines.
+        let is_general =
+            |line: &&str| !line.contains(", offset ") && !line.contains("recovered from");
+        step.shown = Vec::from_iter(step.shown.lines().filter(is_general)).join("\n");
+        for number in ALL {
+            step.commands =
+                step.commands.replace(&format!("kafka{number}.example"), &host(*number));
+        }
+    }
+    steps
+}
+
+fn locked_out() -> Vec<Example> {
+    steps("docs/security/users.md", "Locked out")
+}
+
+impl<'a> Operator<'a> {
+    /// Edits the installed files by hand, and stores records and a group offset.
+    fn new(machines: &'a Machines) -> Self {
+        machines.expect_error("metadata store rejected");
+        for number in ALL {
+            machines.kill_unit(*number, BROKER);
+            let script = "sed -i 's|^log.dirs=.*|&,/disk1|; s|listeners=|listeners = |' /etc/janus/broker.properties
+                printf offsets.topic.num.partitions=2 >>/etc/janus/broker.properties
+                ./start --format";
+            machines.administer(*number, script);
+        }
+        let path = |name: &str| machines.deployment().join(name).display().to_string();
+        let cluster_id = fs::read_to_string(machines.root(1).join("etc/janus/cluster-id")).unwrap();
+        let variables = vec![
+            ("JANUS_BOOTSTRAP", machines.bootstrap.clone()),
+            ("JANUS_SECRET_FILE", path("secret")),
+            ("JANUS_COMMAND_CONFIG", path("client.properties")),
+            ("CLUSTER_ID", cluster_id.trim().to_owned()),
+            ("CONTROLLERS", [1, 2, 3].map(|it| format!("10{it}@{}:9093", host(it))).join(",")),
+            ("CONFIG", "/etc/janus/broker.properties".into()),
+            ("RESCUE", format!("{}:9099", host(1))),
+            ("SECURITY", path("")),
+        ];
+        let operator = Self { machines, variables, records: Cell::new(0) };
+        machines.wait_until_in_sync();
+        machines.janus("topics create orders --partitions 1").success();
+        operator.produce();
+        machines
+            .janus("groups reset-offsets billing --topic orders --to earliest --execute")
+            .success();
+        operator.verify();
+        operator
+    }
+
+    /// `targets` has the machines for each step that runs on machines.
+    fn follow(&self, steps: &[Example], targets: &[&[usize]]) {
+        let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
+        let shell = || {
+            let shell = Program::new("bash").variable("PATH", &path);
+            self.variables.iter().fold(shell, |shell, (name, value)| shell.variable(name, value))
+        };
+        let variables =
+            Vec::from_iter(self.variables.iter().map(|(name, value)| format!("{name}={value}")));
+        let mut targets = targets.iter();
+        for step in steps {
+            if !step.is_for_machine {
+                eprintln!("$ {}{}", step.commands, step.check(shell));
+                continue;
+            }
+            for number in *targets.next().expect("machines for every such step") {
+                self.machines
+                    .administer(*number, &format!("{}\n{}", variables.join(" "), step.commands));
+            }
+        }
+        assert_eq!(targets.next(), None);
+    }
+
+    fn produce(&self) {
+        let start = self.records.replace(self.records.get() + 10);
+        let values: String = (start..start + 10).map(|it| format!("{it}\n")).collect();
+        self.machines.janus("produce orders").input(values).success();
+    }
+
+    fn verify(&self) {
+        self.machines.janus("status --wait").success();
+        self.produce();
+        let expected: String = (0..self.records.get()).map(|it| format!("{it}\n")).collect();
+        assert_eq!(
+            self.machines.janus("consume orders --from-beginning --until-end").success(),
+            expected
+        );
+        let group = self.machines.janus("groups describe billing -o json").success();
+        assert_eq!(
+            serde_json::from_str::<serde_json::Value>(&group).unwrap()["lag"],
+            self.records.get()
+        );
+    }
+
+    fn lose(&self, numbers: &[usize], unit: &str) {
+        numbers.iter().for_each(|it| self.machines.kill_unit(*it, unit));
+        let paths = match unit {
+            BROKER => "/var/lib/janus/broker /disk1",
+            CONTROLLER => "/var/lib/janus/controller",
+            _ => "/var/lib/zookeeper/version-2",
+        };
+        for number in numbers {
+            self.machines.administer(*number, &format!("rm -r {paths}"));
+        }
+    }
+
+    /// Runs `script` while the brokers are down.
+    fn restart_brokers(&self, script: &str) {
+        for number in ALL {
+            // A broker writes its copy of the metadata in the background.
+            let copy =
+                self.machines.root(*number).join("var/lib/janus/broker/janus-metadata-checkpoint");
+            eventually("the broker has saved the metadata", || {
+                fs::read(&copy)
+                    .ok()?
+                    .windows(18)
+                    .any(|it| it == b"__consumer_offsets")
+                    .then_some(())
+            });
+            self.machines.kill_unit(*number, BROKER);
+            self.machines.administer(*number, &format!("{script}\nsystemctl start {BROKER}"));
+        }
+    }
+
+    fn recover_quorum(&self) {
+        let steps = steps(RECOVERY, "Lost quorum");
+        self.follow(&steps[..3], &[ALL]);
+        self.machines.wait_for_status("the missing voters are reported", |status| {
+            status["health"] == "degraded" && status["problems"].to_string().contains("has 1 voter")
+        });
+        self.follow(&steps[3..], &[&[2, 3]]);
+        self.verify();
+    }
+}
+
+fn with_operator(mode: Mode, name: &str, test: impl FnOnce(&Operator<'_>)) {
+    let name = format!("machines::incidents::{name}");
+    with_secured_machines_in(mode, &name, |machines| test(&Operator::new(machines)));
+}
+
+#[test]
+fn lost_store_with_restarted_brokers() {
+    with_operator(Mode::Raft, "lost_store_with_restarted_brokers", lose_store);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_lost_ensemble_with_restarted_brokers() {
+    with_operator(Mode::ZooKeeper, "soak_lost_ensemble_with_restarted_brokers", lose_store);
+}
+
+fn lose_store(operator: &Operator<'_>) {
+    operator.lose(ALL, CONTROLLER);
+    if operator.machines.mode == Mode::ZooKeeper {
+        operator.lose(ALL, "zookeeper");
+        ALL.iter().for_each(|it| operator.machines.start_unit(*it, "zookeeper"));
+    }
+    operator.restart_brokers("");
+    let steps = steps(RECOVERY, "Lost store");
+    operator.follow(&steps[..3], &[ALL, ALL]);
+    let [(_, id), (_, controllers)] = &operator.variables[3..5] else { unreachable!() };
+    eventually("status names the cause without a broker", || {
+        let status = operator
+            .machines
+            .janus(&format!("status --controllers {controllers} --cluster-id {id}"));
+        status.run().stderr.contains("metadata store rejected").then_some(())
+    });
+    operator.follow(&steps[3..], &[]);
+    operator.verify();
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
+    with_operator(
+        Mode::Raft,
+        "soak_lost_quorum_with_running_and_with_restarted_brokers",
+        |operator| {
+            operator.lose(&[2, 3], CONTROLLER);
+            operator.recover_quorum();
+            operator.lose(&[2, 3], CONTROLLER);
+            operator.restart_brokers("");
+            operator.recover_quorum();
+        },
+    );
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_lost_disk_lost_password_and_lost_machines() {
+    with_operator(Mode::Raft, "soak_lost_disk_lost_password_and_lost_machines", |operator| {
+        operator.lose(&[2], BROKER);
+        let mut lost_disk = steps(RECOVERY, "Lost disk");
+        // The disk had no last in-sync replica, so step 3 leads to step 6.
+        lost_disk.drain(2..5);
+        operator.follow(&lost_disk, &[&[2], ALL]);
+        operator.verify();
+
+        operator.machines.janus("users delete admin --yes").success();
+        operator.follow(&locked_out(), &[&[1], &[1], &[1]]);
+        operator.verify();
+        assert!(std::net::TcpStream::connect((host(1), 9099)).is_err());
+
+        operator.lose(&[2, 3], CONTROLLER);
+        operator.lose(&[2, 3], BROKER);
+        operator.follow(&steps(RECOVERY, "Lost machines"), &[&[1], &[2, 3]]);
+        operator.verify();
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_lost_store_without_a_copy() {
+    with_operator(Mode::Raft, "soak_lost_store_without_a_copy", |operator| {
+        operator.lose(ALL, CONTROLLER);
+        operator.restart_brokers(
+            "find /var/lib/janus /disk1 -name 'janus-metadata-checkpoint*' -delete",
+        );
+        let (from_logs, locked_out) = (steps(RECOVERY, "If no copy is left"), locked_out());
+        operator.follow(&steps(RECOVERY, "Lost store")[..3], &[ALL, ALL]);
+        operator.follow(&from_logs[..2], &[]);
+        operator.follow(&locked_out[1..4], &[&[1], &[1]]);
+        operator.follow(&from_logs[2..3], &[]);
+        operator.follow(&locked_out[4..], &[&[1]]);
+        operator.follow(&from_logs[3..], &[]);
+        operator.verify();
+    });
+}
