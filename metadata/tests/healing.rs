@@ -142,6 +142,7 @@ fn nothing_moves_while_there_is_an_obstacle() {
     });
     waits(Status::SeveralAbsent(vec![1, 2]), |it| it.fence(2));
     waits(because(Obstacle::RackDown("1".into())), |it| it.fence(4));
+    waits(because(Obstacle::RackUnknown), |it| it.execute(&Command::UnregisterBroker { id: 1 }));
     waits(because(Obstacle::Inactive(2)), |it| {
         it.execute(&Command::BeginControlledShutdown { id: 2, epoch: 1 })
     });
@@ -168,4 +169,17 @@ fn the_moves_fit_together() {
     let mut cluster = Cluster::without_broker_1();
     cluster.spare_bytes = 250;
     assert_eq!(cluster.run(3 * DELAY), 2);
+}
+
+#[test]
+fn a_move_that_cannot_finish_does_not_hold_up_the_others() {
+    let mut cluster = Cluster::without_broker_1();
+    cluster.start(1);
+    cluster.image.apply(&contract::partition("t", 0, &[1]).into());
+    cluster.fence(1);
+    cluster.execute(&Command::ReassignPartition {
+        partition: TopicPartition::new("t", 0),
+        replicas: Some(vec![4]),
+    });
+    assert_eq!(cluster.run(2 * DELAY), 3);
 }

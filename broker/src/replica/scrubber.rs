@@ -77,8 +77,10 @@ impl Scrubber {
         let first = rand::random_range(0..partitions.len().max(1));
         partitions.rotate_left(first);
         for partition in partitions {
-            let mut offset = 0;
-            loop {
+            // A busy log must not keep the pass from moving on.
+            let (mut offset, end) =
+                (0, partition.read_log(|log, _| log.log_end_offset()).unwrap_or(0));
+            while offset < end {
                 match self.scrub_segment(&partition, offset, options).await {
                     _ if options.bytes_per_second == 0 => return,
                     Ok(Some(next)) => offset = next,
@@ -88,7 +90,8 @@ impl Scrubber {
                         self.metrics.scrub_errors.increment();
                         partition.unreadable(offset, &ReadError::Storage(error));
                         self.replicas.isr_may_change(&partition);
-                        break;
+                        let next = partition.read_log(|log, _| log.segments_from(offset).nth(1));
+                        offset = next.flatten().unwrap_or(end);
                     }
                 }
             }
@@ -97,7 +100,7 @@ impl Scrubber {
     }
 
     /// Searches the segment at `offset`. Returns the offset after it, or `None` at the end of the
-    /// flushed records. Later ones have not reached the disk.
+    /// log.
     async fn scrub_segment(
         &self,
         partition: &Arc<Partition>,
@@ -105,7 +108,7 @@ impl Scrubber {
         options: &mut Options,
     ) -> Result<Option<i64>, StorageError> {
         let planner = partition.clone();
-        let planned = blocking::run(move || planner.plan_check(offset, Log::recovery_point)).await;
+        let planned = blocking::run(move || planner.plan_check(offset, Log::log_end_offset)).await;
         let Some(mut check) = planned.unwrap_or(Ok(None))? else { return Ok(None) };
         while !check.is_done() {
             let step = blocking::run(move || check.advance(STEP_BYTES).map(|read| (check, read)));

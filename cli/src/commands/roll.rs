@@ -56,9 +56,6 @@ impl Roll {
         let (output, mut probe) = (common.output(), probe(common)?);
         let status = probe.status().await?;
         let mut steps = self.plan(&status)?;
-        // Maintenance that an operator has declared is theirs to end.
-        let pauses_healing =
-            status.healing.is_some_and(|it| it != healing::Status::Maintenance.to_string());
         let progress = output.progress("checking the cluster");
         let wait_policy = common.wait_policy(&progress);
         // Fail before the first restart, not halfway.
@@ -71,6 +68,16 @@ impl Roll {
         let mut elected = 0;
         if !self.dry_run {
             let bootstrap = common.bootstrap()?;
+            // Maintenance that an operator has declared is theirs to end.
+            let was_paused =
+                status.healing.is_some() && is_healing_paused(common, &bootstrap).await?;
+            let pauses_healing = status.healing.is_some() && !was_paused;
+            if was_paused {
+                output.warn(format!(
+                    "healing was paused before this roll, and stays so until {} is unset",
+                    healing::MAINTENANCE
+                ));
+            }
             let configure = async |change| -> Result<()> {
                 if pauses_healing {
                     let mut client = common.client_of(&bootstrap).await?;
@@ -186,6 +193,16 @@ impl Roll {
         let count = client::words::plural(steps.len(), "server");
         format!("{verb} {count}{}", steps.iter().map(line).collect::<String>())
     }
+}
+
+async fn is_healing_paused(common: &Common, bootstrap: &str) -> Result<bool> {
+    let configs =
+        common.client_of(bootstrap).await?.describe_configs(&Resource::broker_default()).await?;
+    let value = configs
+        .iter()
+        .find(|it| it.name == healing::MAINTENANCE)
+        .and_then(|it| it.value.as_deref());
+    Ok(value.is_some_and(|it| it.eq_ignore_ascii_case("true")))
 }
 
 fn is_up(status: &Status, ServerId { role, id }: ServerId) -> bool {

@@ -63,11 +63,14 @@ impl CleanPlan {
 }
 
 impl Cleaning<'_> {
-    /// Whether the disk lacks the space to copy a whole segment. The files of replaced segments
-    /// should then be unlinked at once.
+    /// Whether the disk is over half full, or lacks the space to copy a whole segment. The files of
+    /// replaced segments should then be unlinked at once.
     pub fn is_short_of_space(&self) -> bool {
         let remaining: u64 = self.plan.sources.iter().map(|it| u64::from(it.size)).sum();
-        self.plan.home.spare_bytes() < remaining.min(self.plan.config.segment_bytes.into())
+        let home = &self.plan.home;
+        let disk = (home.shared.host.disk_space)(&home.directory);
+        disk.is_ok_and(|it| it.free_bytes < it.total_bytes / 2)
+            || home.spare_bytes() < remaining.min(self.plan.config.segment_bytes.into())
     }
 
     /// Copies the next segments into one. `None` after the last.

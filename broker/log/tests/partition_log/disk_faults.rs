@@ -105,6 +105,7 @@ fn a_log_that_takes_80_percent_of_its_disk_is_compacted() {
         }
     }
     log.finish_cleaning(&cleaning).unwrap();
+    assert!(!log.has_retired_files(), "they would keep the disk full");
     assert!(log.size_bytes() < before * 9 / 10, "{} of {before}", log.size_bytes());
 }
 

@@ -164,8 +164,10 @@ impl Healer {
             [lost] => lost,
             _ => return Err(Status::SeveralAbsent(absent)),
         };
-        let partitions =
-            image.partitions_on(lost).filter(|it| it.removing_replicas.contains(&lost)).count();
+        let partitions = image
+            .partitions_on(lost)
+            .filter(|it| it.removing_replicas.contains(&lost) && it.leader.is_some())
+            .count();
         if partitions > 0 {
             return Err(Status::Moving { lost, partitions });
         }
@@ -192,7 +194,10 @@ fn disturbance(image: &ClusterImage, lost: BrokerId) -> Option<Obstacle> {
     if let Some(other) = image.by_broker.keys().find(|id| **id != lost && !image.is_active(**id)) {
         return Some(Obstacle::Inactive(*other));
     }
-    let rack = image.brokers.get(&lost)?.rack.as_ref()?;
+    let Some(broker) = image.brokers.get(&lost) else {
+        return image.brokers.values().any(|it| it.rack.is_some()).then_some(Obstacle::RackUnknown);
+    };
+    let rack = broker.rack.as_ref()?;
     let mut members = image.brokers.values().filter(|it| it.rack.as_ref() == Some(rack));
     members.all(|it| !image.is_active(it.id)).then(|| Obstacle::RackDown(rack.clone()))
 }

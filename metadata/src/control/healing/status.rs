@@ -35,6 +35,8 @@ pub enum Obstacle {
     Inactive(BrokerId),
     #[error("no broker of rack {0:?} is running")]
     RackDown(String),
+    #[error("it is not registered, so its rack is unknown; reassign its partitions")]
+    RackUnknown,
     #[error("broker {0} has not reported its disk usage yet, for which it needs {ENABLE}=true")]
     NoUsage(BrokerId),
     #[error("{0} has no leader to copy from")]
