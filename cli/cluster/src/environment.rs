@@ -16,7 +16,7 @@ const KEYS_OF_FLAGS: [(&str, &[&str]); 5] = [
     ("--mode", &["zookeeper.connect"]),
     ("--controllers", &["controller.quorum.voters", "controller.quorum.bootstrap.servers"]),
     ("--brokers", &["node.id", "broker.id", "process.roles"]),
-    ("--data", &["log.dirs", "log.dir"]),
+    ("--data", &["log.dirs", "log.dir", "metadata.log.dir"]),
     ("--port", &["listeners", "controller.listener.names", "janus.metrics.listener"]),
 ];
 
@@ -79,7 +79,7 @@ fn overrides(key: &str, other: &str) -> bool {
         || config::listener_key(key).is_some_and(|(_, it)| it.name == other)
 }
 
-fn without_unit(key: &str) -> &str {
+pub(crate) fn without_unit(key: &str) -> &str {
     [".ms", ".minutes", ".hours"].iter().find_map(|unit| key.strip_suffix(unit)).unwrap_or(key)
 }
 

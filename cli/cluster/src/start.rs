@@ -10,7 +10,7 @@ use metadata::features::Levels;
 
 use super::brokers::first_port;
 use super::disk::BadDisk;
-use super::environment::Environment;
+use super::environment::{Environment, without_unit};
 use super::ports::{self, Claims, Sizes};
 use super::process::Process;
 use super::properties::{self, SECRET_FILE, applies};
@@ -277,8 +277,18 @@ impl LocalCluster {
             for (key, value) in &options.set {
                 if applies(key, server.id.role) {
                     let path = server.id.properties(&self.data);
-                    let text = text::read(&path)?;
-                    write_private(&path, &config::set_in_text(&text, key, value))?;
+                    let mut file = config::PropertiesFile::parse(&text::read(&path)?)?;
+                    // An earlier value in another unit could take precedence.
+                    let is_replaced = |other: &&str| {
+                        without_unit(other) == without_unit(key)
+                            && options.set.iter().all(|it| it.0 != *other)
+                    };
+                    let replaced =
+                        Vec::from_iter(file.keys().filter(is_replaced).map(str::to_owned));
+                    for other in &replaced {
+                        file.remove(other);
+                    }
+                    write_private(&path, &config::set_in_text(&file.to_string(), key, value))?;
                     if server.is_alive() {
                         notes.push(format!("{key} applies to {} when it is restarted", server.id));
                     }

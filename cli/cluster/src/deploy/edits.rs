@@ -9,6 +9,7 @@ use client::words::list;
 use config::{PropertiesFile, compared};
 
 use crate::Usage;
+use crate::environment::without_unit;
 
 pub(super) const SHARED_FILE: &str = "cluster.properties";
 
@@ -28,7 +29,7 @@ pub(super) struct Merged<'a> {
 }
 
 /// Applies the changes from `baseline` to `generated` to `file`. An edited key keeps its value,
-/// except for the lists of controllers.
+/// except for a list of controllers whose entries the deployment knows.
 pub(super) fn merge(
     file: &mut PropertiesFile,
     baseline: &PropertiesFile,
@@ -37,8 +38,12 @@ pub(super) fn merge(
 ) {
     for key in generated.keys().chain(baseline.keys()) {
         let (own, old, new) = (file.get(key), baseline.get(key), generated.get(key));
+        let is_known =
+            || entries(own).all(|it| entries(old).chain(entries(new)).any(|known| known == it));
         // An edited connect string names the ensemble that has the metadata.
-        let is_binding = TOPOLOGY.contains(&key) && old != new && (key != CONNECT || new.is_none());
+        let is_binding = TOPOLOGY.contains(&key)
+            && old != new
+            && (new.is_none() || key != CONNECT && is_known());
         if own == old || is_binding || (own.is_none() && shared.get(key).is_some()) {
             file.copy_key(key, generated);
         }
@@ -48,7 +53,28 @@ pub(super) fn merge(
     }
 }
 
+fn entries(list: Option<&str>) -> impl Iterator<Item = &str> {
+    list.unwrap_or_default().split(',').map(str::trim).filter(|it| !it.is_empty())
+}
+
 impl Merged<'_> {
+    /// Rejects a setting that is both edited and shared, in different units. A server would choose by
+    /// the unit.
+    pub(super) fn check_units(&self, shared: &PropertiesFile) -> Result<(), Usage> {
+        for own in self.edited_keys().filter(|key| self.file.get(key).is_some()) {
+            if let Some(other) =
+                shared.keys().find(|it| *it != own && without_unit(it) == without_unit(own))
+            {
+                return Err(Usage::new(format!(
+                    "nothing was written: host {} sets {own}, and {SHARED_FILE} sets {other}; use \
+                     the same key in both, or remove one",
+                    self.host
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// The edited keys that take precedence over the description.
     pub(super) fn overrides(&self, shared: &PropertiesFile) -> BTreeSet<&str> {
         let is_described = |key: &&str| TOPOLOGY.contains(key) || shared.get(key).is_some();

@@ -85,6 +85,7 @@ impl<'a> Plan<'a> {
             }
             self.set_baseline(index, name, generated.to_string())?;
             let merged = Merged { host: &host.name, file, generated };
+            merged.check_units(&self.shared)?;
             let overrides = merged.overrides(&self.shared);
             if !overrides.is_empty() {
                 let (path, keys) = (path.display(), list(overrides));
@@ -111,6 +112,11 @@ impl<'a> Plan<'a> {
         for key in self.shared.keys() {
             let is_read = match config::server_key(key) {
                 Some(_) => applies(key, role),
+                None if key.starts_with("listener.name.metrics.")
+                    || key.starts_with("config.providers.") =>
+                {
+                    true
+                }
                 None => key.starts_with("listener.name.controller.") == (role == Role::Controller),
             };
             if is_read {
@@ -135,8 +141,11 @@ impl<'a> Plan<'a> {
             let (path, baseline) = (self.path("hosts", index, name), self.baseline(index, name)?);
             let text = match read(&path)? {
                 Some(own) if own == generated => None,
-                // The script of release 0.2.0 cannot install changes.
-                Some(own) if name == "start" && !self.path(BASELINES, index, name).exists() => {
+                // The scripts of earlier releases have no baseline, and are outdated.
+                Some(own)
+                    if ["start", "find-zookeeper"].contains(&name)
+                        && !self.path(BASELINES, index, name).exists() =>
+                {
                     self.save(index, name, own);
                     Some(generated.clone())
                 }
@@ -208,6 +217,7 @@ fn read_shared(path: &Path) -> Result<(PropertiesFile, Vec<String>)> {
         let advice = match TOPOLOGY.contains(&key) {
             true => "use the flags of `janus deploy update`",
             false if is_per_server => "set it in the files under hosts",
+            false if key == "log.dir" => "use log.dirs",
             false => continue,
         };
         return Err(Usage::new(format!("{name}: {key} cannot be shared; {advice}")).into());

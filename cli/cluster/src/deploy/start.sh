@@ -2,7 +2,7 @@
 # Installs this host's files, formats its data directories and starts its servers. Run it as root.
 # On a host that is already set up, it only starts the servers. It never stops or restarts one.
 #   --update     also installs changed files, and sets up a new controller or ZooKeeper server
-#   --overwrite  like --update, and replaces files that were edited on this host
+#   --overwrite  like --update, and replaces files that were edited on this host or that list other data directories
 #   --format     also formats new or replaced disks
 #   --no-start   does not call systemd
 set -eu
@@ -22,6 +22,10 @@ for flag; do
     esac
 done
 umask 022
+# The units do not get the shell's settings, so this script must not act on them either.
+for variable in $(env | sed -n 's/^\(KAFKA_[A-Za-z0-9_]*\)=.*/\1/p'); do
+    [ "$variable" = KAFKA_HOME ] || unset "$variable"
+done
 [ "$(id -u)" = 0 ] || fail 'run this script as root'
 roles=broker units=janus-broker
 [ ! -e controller.properties ] || roles="controller $roles" units="janus-controller $units"
@@ -67,6 +71,19 @@ directories() {
     printf '%s\n' "$paths"
 }
 
+# keeps_data CONFIG: fails if installing CONFIG would leave a server's data behind.
+keeps_data() {
+    if [ ! -e "/etc/janus/$1" ] || $overwrite; then return 0; fi
+    kept=$(directories "$1")
+    janus deploy directories --output plain "/etc/janus/$1" | while IFS= read -r path; do
+        [ ! -e "$path/meta.properties" ] || printf '%s\n' "$kept" | grep -qxF "$path" ||
+            fail "$1 no longer lists $path, which has data; add it, or run $0 --overwrite to go on without it"
+    done
+    key='^ *metadata\.log\.dir'
+    [ "$1" != controller.properties ] || [ "$(grep "$key" "$1")" = "$(grep "$key" "/etc/janus/$1")" ] ||
+        fail "$1 changes metadata.log.dir; stop the controller, move its data, and run $0 --overwrite"
+}
+
 # A second machine with the same files would compete for the broker id. Behind NAT, no address matches either.
 check_host() {
     [ -e host ] || return 0
@@ -110,6 +127,7 @@ check() {
     for role in $roles; do
         replaceable "$role.properties" "/etc/janus/$role.properties"
         directories "$role.properties" >/dev/null
+        keeps_data "$role.properties"
     done
     [ -e zoo.cfg ] || return 0
     replaceable zoo.cfg /etc/zookeeper/zoo.cfg

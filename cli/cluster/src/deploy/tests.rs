@@ -243,3 +243,23 @@ fn controllers_are_spread_over_racks_or_the_critical_rack_is_named() {
     assert_eq!(spread.warnings, [""; 0]);
     assert!(write("a,a,a,b,b,b").warnings[0].starts_with("rack a has 2 of the 3 controllers"));
 }
+
+#[test]
+fn a_shared_setting_does_not_override_an_edit_by_its_unit() {
+    let files = Files::new("a,b,c", Mode::Raft);
+    files.append("b/broker", "log.retention.hours=-1");
+    files.write(SHARED_FILE, "log.retention.ms=1000");
+    let error = files.update(Changes::default()).unwrap_err().to_string();
+    assert!(error.contains("host b sets log.retention.hours"), "{error}");
+    assert_eq!(files.get("b/broker", "log.retention.ms"), "");
+}
+
+#[test]
+fn edited_controller_addresses_survive_a_change_of_the_controllers() {
+    let (files, name) = (Files::new("a,b,c,d", Mode::Raft), "hosts/b/broker.properties");
+    files.write(name, &files.read(name).replace(":9093", ":19093"));
+    let changes = Changes { controller_hosts: hosts("d,b,c"), ..Changes::default() };
+    let warnings = files.update(changes).unwrap().warnings.concat();
+    assert!(warnings.contains("keeps its own controller.quorum.bootstrap.servers"), "{warnings}");
+    assert!(files.read(name).contains("c:19093"));
+}

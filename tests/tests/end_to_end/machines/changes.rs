@@ -46,6 +46,11 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
         );
         machines.janus("status --wait").success();
 
+        let without_disk = "cp broker.properties saved; sed -i 's|, /disk1||' broker.properties
+            ./start --update && status=0 || status=$?; mv saved broker.properties; exit $status";
+        let error = machines.shell(1, without_disk).run().failure(1);
+        assert!(error.contains("no longer lists /disk1"), "{error}");
+
         machines.expect_error("log directory /disk1 is offline");
         for (cause, advice) in [
             ("rm -r /etc/systemd/system/janus-broker.service.d", "ReadWritePaths"),
