@@ -218,7 +218,7 @@ fn a_failed_start_reports_the_reason() {
     expect(&["broker.heartbeat.interval.ms=0"], "must be greater than");
     expect(&["controller.quorum.election.timeout.ms=1"], "election timeout");
     expect(&["listeners=PLAINTEXT://127.0.0.1:0"], "no listener is named CONTROLLER");
-    expect(&["zookeeper.connect=127.0.0.1"], "has no port");
+    expect(&["zookeeper.connect=127.0.0.1:port"], "is not in the form");
     let path = cluster.root.path().join("101");
     let lock = directory::open(&path, 101, None).unwrap();
     expect(&[], "is in use by another process");

@@ -130,6 +130,6 @@ async fn an_externally_deleted_znode_is_recreated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_connect_string_is_rejected() {
-    let rejected = BrokerLease::hold(lease("zk1", 7)).map(drop);
+    let rejected = BrokerLease::hold(lease("zk1:port", 7)).map(drop);
     assert!(matches!(rejected, Err(OpenError::Config(_))), "{rejected:?}");
 }

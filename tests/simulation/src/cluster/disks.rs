@@ -46,7 +46,11 @@ impl Cluster {
     /// The directory of a broker's replica, which may not exist.
     pub fn replica(&self, node: NodeId, of: &Partition) -> PathBuf {
         let mut directories = self.directories(node);
-        directories.sort_by_key(|it| Some(it) == self.missing_directory.as_ref());
+        directories.sort_by_key(|it| {
+            let unreadable =
+                self.unreadable_replicas.iter().rposition(|replica| replica.starts_with(it));
+            (Some(it) == self.missing_directory.as_ref(), unreadable)
+        });
         let mut candidates = directories.into_iter().map(|it| it.join(of.directory()));
         candidates.find(|it| it.is_dir()).unwrap_or_else(|| self.data(node).join(of.directory()))
     }

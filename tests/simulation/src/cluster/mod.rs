@@ -153,6 +153,8 @@ pub struct Cluster {
     pub missing_directory: Option<PathBuf>,
     /// Whether that directory has failed. Otherwise it is left out of `log.dirs`.
     pub directory_has_failed: bool,
+    /// The replicas that were unreadable, the latest last. Their directories may have gone offline.
+    pub unreadable_replicas: Vec<PathBuf>,
     /// The feature level at which each old server is capped when it starts.
     pub caps: BTreeMap<NodeId, i16>,
     /// Every start of a broker process: its id and the time.
@@ -189,6 +191,7 @@ impl Cluster {
             wrong_chroot: false,
             missing_directory: None,
             directory_has_failed: false,
+            unreadable_replicas: Vec::new(),
             caps: janus_nodes.clone().filter_map(|node| Some((node, history.level?))).collect(),
             persistent,
             two_log_directories: history.has_two_directories(),

@@ -393,6 +393,7 @@ impl Faults {
             }
             Trouble::Unreadable { of, on } => {
                 let unreadable = Some(cluster.replica(place(on), of));
+                cluster.unreadable_replicas.extend(unreadable.clone());
                 let faults = DiskFaults { unreadable, ..DiskFaults::default() };
                 self.bad_disks.insert(id_of(place(on)));
                 cluster.world.set_disk_faults(place(on), faults);
