@@ -1,6 +1,6 @@
 //! Readers of the load: each notes what it was given, in the order it was given.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
@@ -130,7 +130,9 @@ impl ReadLog {
 }
 
 /// Tells the reader what its group gave it or took from it.
+#[derive(Default)]
 struct Assignments {
+    assigned: Mutex<BTreeSet<Key>>,
     changes: Mutex<Vec<Vec<Key>>>,
     commits: Option<OrderedCommits>,
 }
@@ -144,11 +146,19 @@ impl ConsumerContext for Assignments {
         }
     }
 
-    fn post_rebalance(&self, consumer: &BaseConsumer<Self>, _: &Rebalance<'_>) {
-        let assigned = consumer
-            .assignment()
-            .map(|list| list.elements().iter().map(|element| element.partition() as Key).collect());
-        lock(&self.changes).push(assigned.unwrap_or_default());
+    /// Must not call the consumer. After the last revocation of a closing consumer, librdkafka may
+    /// discard a request without a response, and the call would never return.
+    fn post_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+        let keys = |list: &TopicPartitionList| -> BTreeSet<Key> {
+            list.elements().iter().map(|element| element.partition() as Key).collect()
+        };
+        let mut assigned = lock(&self.assigned);
+        *assigned = match rebalance {
+            Rebalance::Assign(added) => &*assigned | &keys(added),
+            Rebalance::Revoke(revoked) => &*assigned - &keys(revoked),
+            Rebalance::Error(_) => BTreeSet::new(),
+        };
+        lock(&self.changes).push(assigned.iter().copied().collect());
         self.commits.iter().for_each(OrderedCommits::end_revocation);
     }
 }
@@ -180,7 +190,7 @@ impl ReaderTask {
                 .then(|| OrderedCommits::new(Duration::from_millis(interval_ms)));
         }
         let consumer: BaseConsumer<Assignments> = config
-            .create_with_context(Assignments { changes: Mutex::default(), commits })
+            .create_with_context(Assignments { commits, ..Assignments::default() })
             .context("cannot create a Kafka consumer")?;
         let mut log = ReadLog::new(role, &run);
         match log.role.clone() {
@@ -272,5 +282,48 @@ impl ReaderTask {
             }
             timeout = Duration::ZERO;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rdkafka::ClientConfig;
+    use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+
+    use super::*;
+
+    fn partitions(ids: &[i32]) -> TopicPartitionList {
+        let mut list = TopicPartitionList::new();
+        for id in ids {
+            list.add_partition("orders", *id);
+        }
+        list
+    }
+
+    #[test]
+    fn assignments_are_recorded_without_querying_a_closed_consumer() {
+        let consumer: BaseConsumer<Assignments> = ClientConfig::new()
+            .set("group.id", "orders-load")
+            .create_with_context(Assignments::default())
+            .unwrap();
+        consumer.close_queue().unwrap();
+        while !consumer.closed() {
+            consumer.poll(Duration::from_millis(10));
+        }
+        let assignments = consumer.context();
+        for rebalance in [
+            // The eager protocol revokes all partitions.
+            Rebalance::Assign(&partitions(&[1, 0])),
+            Rebalance::Revoke(&partitions(&[0, 1])),
+            // The cooperative protocol names only those that move.
+            Rebalance::Assign(&partitions(&[2])),
+            Rebalance::Assign(&partitions(&[3])),
+            Rebalance::Revoke(&partitions(&[2])),
+            Rebalance::Error(KafkaError::Rebalance(RDKafkaErrorCode::Fail)),
+        ] {
+            assignments.post_rebalance(&consumer, &rebalance);
+        }
+        let expected = [vec![0, 1], vec![], vec![2], vec![2, 3], vec![3], vec![]];
+        assert_eq!(*lock(&assignments.changes), expected);
     }
 }
