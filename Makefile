@@ -347,10 +347,14 @@ source-test: ## Build from source in a clean Debian 13 root (root)
 	@tests/setup/packages debootstrap git iproute2
 	tests/setup/try-source $(lastword $(SUITES)) $(WAYS)
 
+# The programs contain these libraries, so a release first upgrades them.
+LINKED_PACKAGES = libbz2-dev liblz4-dev librocksdb-dev libsnappy-dev libssl-dev libzstd-dev zlib1g-dev
 # With TAG, also checks that the files name the same version.
 release: ## Audit, build and test the files of a release (root, network)
 	mkdir -p $(PACKAGES)
 	deploy/packages/release-notes $(VERSION) "$$TAG" >$(PACKAGES)/NOTES.md
+	apt-get update -qq --error-on=any
+	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(LINKED_PACKAGES)
 	$(MAKE) audit package-test
 	cd $(PACKAGES) && sha256sum janus-$(VERSION)-linux-* janus-streaming_$(VERSION)_* >SHA256SUMS
 
