@@ -19,7 +19,7 @@ jobs:
     # Some tests mount file systems and create network namespaces.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init
+      options: --privileged --init --shm-size=2g
     env:
       CARGO_INCREMENTAL: 0
     steps:
