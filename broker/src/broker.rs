@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::Settings;
+use config::{Settings, setting};
 use grpc::auth::Guard;
 use metadata::features::Build;
 use metadata::{BrokerId, ClusterImage, Partition};
@@ -48,16 +48,16 @@ pub struct Options {
 
 impl Options {
     pub fn new(settings: &Settings, cluster_id: Arc<str>, guard: Guard) -> Self {
-        let idle_ms = u64::try_from(settings.i64("connections.max.idle.ms"));
+        let idle_ms = u64::try_from(settings.get(setting!("connections.max.idle.ms")));
         Self {
             id: settings.node_id(),
             cluster_id,
             guard,
             connections_max_idle: idle_ms.map_or(NEVER, Duration::from_millis).min(NEVER),
-            request_bytes_max: settings.i32("socket.request.max.bytes").max(1) as usize,
-            request_elements_max: settings.i32("janus.request.max.elements") as usize,
-            fetch_bytes_max: settings.i32("fetch.max.bytes").max(0) as usize,
-            auto_create_topics: settings.bool("auto.create.topics.enable"),
+            request_bytes_max: settings.get(setting!("socket.request.max.bytes")).max(1) as usize,
+            request_elements_max: settings.get(setting!("janus.request.max.elements")) as usize,
+            fetch_bytes_max: settings.get(setting!("fetch.max.bytes")).max(0) as usize,
+            auto_create_topics: settings.get(setting!("auto.create.topics.enable")),
             follower_fetching: selects_by_rack(settings),
             authorizer: settings.authorizer(),
         }
@@ -66,7 +66,7 @@ impl Options {
 
 fn selects_by_rack(settings: &Settings) -> bool {
     const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-    let class = settings.string("replica.selector.class").unwrap_or_default();
+    let class = settings.get(setting!("replica.selector.class")).unwrap_or_default();
     if !class.is_empty() && class != RACK_AWARE {
         tracing::warn!("ignoring replica.selector.class={class}: only {RACK_AWARE} is supported");
     }
@@ -120,10 +120,16 @@ impl Broker {
         let configs = [
             ("cleanup.policy", "compact".to_owned()),
             ("compression.type", "producer".to_owned()),
-            ("segment.bytes", settings.str("offsets.topic.segment.bytes").to_owned()),
+            (
+                "segment.bytes",
+                settings
+                    .text(setting!("offsets.topic.segment.bytes"))
+                    .unwrap_or_default()
+                    .to_owned(),
+            ),
         ];
         let configs = configs.map(|(key, value)| (key.to_owned(), value)).into();
-        let factor = settings.i32("offsets.topic.replication.factor");
-        (settings.i32("offsets.topic.num.partitions"), factor as i16, configs)
+        let factor = settings.get(setting!("offsets.topic.replication.factor"));
+        (settings.get(setting!("offsets.topic.num.partitions")), factor as i16, configs)
     }
 }

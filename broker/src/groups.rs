@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use config::Settings;
+use config::{Setting, Settings, setting};
 use coordinator_state::Marker;
 use futures::FutureExt;
 use group_state::{
@@ -77,14 +77,14 @@ impl Groups {
         self_fencing: SelfFencing,
         unreadable: mpsc::Sender<Arc<Partition>>,
     ) -> Self {
-        let threads = settings.i32("group.coordinator.background.threads") as usize;
+        let threads = settings.get(setting!("group.coordinator.background.threads")) as usize;
         let background = Background(Arc::new(Semaphore::new(threads)));
         let for_jobs = background.clone();
         let calls = Arc::new(move |job: Job| for_jobs.clone().run(|| job.run()).boxed());
         let config = config_of(settings);
         Self {
             offers_consumer_protocol: settings
-                .list("group.coordinator.rebalance.protocols")
+                .get(setting!("group.coordinator.rebalance.protocols"))
                 .contains(&"consumer"),
             consumer_config: config.consumer.clone(),
             runtime: Runtime::new(config, images.clone(), unreadable, calls),
@@ -171,25 +171,29 @@ impl Groups {
 /// The settings of all shards.
 fn config_of(settings: &Settings) -> Config {
     Config {
-        group_min_session_timeout_ms: settings.i32("group.min.session.timeout.ms"),
-        group_max_session_timeout_ms: settings.i32("group.max.session.timeout.ms"),
-        group_initial_rebalance_delay_ms: settings.i32("group.initial.rebalance.delay.ms"),
-        group_max_size: settings.i32("group.max.size").max(1) as usize,
-        offset_metadata_max_bytes: settings.i32("offset.metadata.max.bytes").max(0) as usize,
-        offsets_retention_ms: i64::from(settings.i32("offsets.retention.minutes")) * 60_000,
-        offsets_retention_check_interval_ms: settings.i64("offsets.retention.check.interval.ms"),
-        offsets_commit_timeout_ms: i64::from(settings.i32("offsets.commit.timeout.ms")),
+        group_min_session_timeout_ms: settings.get(setting!("group.min.session.timeout.ms")),
+        group_max_session_timeout_ms: settings.get(setting!("group.max.session.timeout.ms")),
+        group_initial_rebalance_delay_ms: settings
+            .get(setting!("group.initial.rebalance.delay.ms")),
+        group_max_size: settings.get(setting!("group.max.size")).max(1) as usize,
+        offset_metadata_max_bytes: settings.get(setting!("offset.metadata.max.bytes")).max(0)
+            as usize,
+        offsets_retention_ms: i64::from(settings.get(setting!("offsets.retention.minutes")))
+            * 60_000,
+        offsets_retention_check_interval_ms: settings
+            .get(setting!("offsets.retention.check.interval.ms")),
+        offsets_commit_timeout_ms: i64::from(settings.get(setting!("offsets.commit.timeout.ms"))),
         consumer: consumer_config_of(settings),
         ..Config::kafka()
     }
 }
 
 fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
-    let bounded = |keys: [&str; 3]| {
-        let [default, min, max] = keys.map(|key| settings.i32(key));
+    let bounded = |keys: [Setting<i32>; 3]| {
+        let [default, min, max] = keys.map(|key| settings.get(key));
         Bounded { default, min, max }
     };
-    let assignors = settings.list("group.consumer.assignors").into_iter().filter_map(|name| {
+    let assignors = settings.get(setting!("group.consumer.assignors")).into_iter().filter_map(|name| {
         let assignor = Assignor::from_setting(name);
         if assignor.is_none() {
             tracing::warn!(
@@ -198,28 +202,30 @@ fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
         }
         assignor
     });
-    let policy = settings.str("group.consumer.migration.policy").to_ascii_lowercase();
+    let policy = settings.get(setting!("group.consumer.migration.policy")).to_ascii_lowercase();
     ConsumerConfig {
         session_timeout_ms: bounded([
-            "group.consumer.session.timeout.ms",
-            "group.consumer.min.session.timeout.ms",
-            "group.consumer.max.session.timeout.ms",
+            setting!("group.consumer.session.timeout.ms"),
+            setting!("group.consumer.min.session.timeout.ms"),
+            setting!("group.consumer.max.session.timeout.ms"),
         ]),
         heartbeat_interval_ms: bounded([
-            "group.consumer.heartbeat.interval.ms",
-            "group.consumer.min.heartbeat.interval.ms",
-            "group.consumer.max.heartbeat.interval.ms",
+            setting!("group.consumer.heartbeat.interval.ms"),
+            setting!("group.consumer.min.heartbeat.interval.ms"),
+            setting!("group.consumer.max.heartbeat.interval.ms"),
         ]),
         assignment_interval_ms: bounded([
-            "group.consumer.assignment.interval.ms",
-            "group.consumer.min.assignment.interval.ms",
-            "group.consumer.max.assignment.interval.ms",
+            setting!("group.consumer.assignment.interval.ms").allow_static(),
+            setting!("group.consumer.min.assignment.interval.ms"),
+            setting!("group.consumer.max.assignment.interval.ms"),
         ]),
-        max_size: settings.i32("group.consumer.max.size") as usize,
+        max_size: settings.get(setting!("group.consumer.max.size")) as usize,
         assignors: assignors.collect(),
         allows_upgrade: matches!(&*policy, "upgrade" | "bidirectional"),
         allows_downgrade: matches!(&*policy, "downgrade" | "bidirectional"),
-        regex_refresh_interval_ms: settings.i32("group.consumer.regex.refresh.interval.ms").into(),
+        regex_refresh_interval_ms: settings
+            .get(setting!("group.consumer.regex.refresh.interval.ms"))
+            .into(),
         ..Config::kafka().consumer
     }
 }

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 
-use config::{ConfigError, ConfigErrors, Listener, Listeners, SecurityProtocol, Settings};
+use config::{
+    ConfigError, ConfigErrors, DynamicSettings, Listener, Listeners, SecurityProtocol, Settings,
+    setting,
+};
 use metadata::control::AlterConfigs;
 use metadata::{ClusterImage, ConfigResource};
 use startup::{ListenerSecurity, Security};
@@ -184,7 +187,10 @@ impl Network {
         settings.check_dynamic_listener_keys(listeners, default.keys().chain(own.keys()))
     }
 
-    fn prepare(&self, [default, own]: &Dynamic) -> Result<(Settings, NetworkConfig), ConfigErrors> {
+    fn prepare(
+        &self,
+        [default, own]: &Dynamic,
+    ) -> Result<(DynamicSettings, NetworkConfig), ConfigErrors> {
         let settings = self.settings.with_dynamic(default, own);
         let wanted = Listeners::of_broker(&settings, &config::host_name())?;
         // Registered listeners must not change: controllers treat a closed port as a dead broker,
@@ -209,7 +215,7 @@ impl Network {
 
     fn load(
         &self,
-        settings: &Settings,
+        settings: &DynamicSettings,
         wanted: &[Listener],
     ) -> Result<NetworkConfig, ConfigErrors> {
         let (current, mut listeners) = (self.config(), BTreeMap::new());
@@ -223,8 +229,9 @@ impl Network {
             };
             listeners.insert(listener.name.clone(), Arc::new(config));
         }
-        let (key, per_ip_overrides) = ("max.connections.per.ip", per_ip_overrides(settings)?);
-        if settings.i32(key) == 0 && per_ip_overrides.is_empty() {
+        let (key, per_ip_overrides) =
+            (setting!("max.connections.per.ip"), per_ip_overrides(settings)?);
+        if settings.get(key) == 0 && per_ip_overrides.is_empty() {
             return Err(settings
                 .error(
                     key,
@@ -233,11 +240,11 @@ impl Network {
                 )
                 .into());
         }
-        let limits = Limits::new(|key| settings.string(key));
+        let limits = Limits::new(|key| settings.text_by_name(key));
         Ok(NetworkConfig {
             listeners,
             limits,
-            per_ip: settings.i32(key) as usize,
+            per_ip: settings.get(key) as usize,
             per_ip_overrides,
         })
     }
@@ -277,9 +284,9 @@ fn relevant(values: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     values.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-fn per_ip_overrides(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>, ConfigErrors> {
-    let key = "max.connections.per.ip.overrides";
-    let entries = config::parse_connection_overrides(settings.str(key)).ok_or_else(|| {
+fn per_ip_overrides(settings: &DynamicSettings) -> Result<BTreeMap<IpAddr, usize>, ConfigErrors> {
+    let key = setting!("max.connections.per.ip.overrides");
+    let entries = config::parse_connection_overrides(settings.get(key)).ok_or_else(|| {
         settings.error(key, format!("{key} is malformed"), "write HOST:COUNT,...")
     })?;
     let mut overrides = BTreeMap::new();

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use config::Settings;
+use config::{Settings, setting};
 use metadata::{BrokerId, Partition};
 use mutants::Mutant;
 
@@ -30,8 +30,9 @@ impl SelfFencing {
     pub fn new(settings: &Settings, membership: Membership, contacts: Arc<Contacts>) -> Self {
         Self {
             me: settings.node_id(),
-            is_enabled: settings.bool("janus.self.fencing"),
-            silence_max_ms: settings.i64("replica.fetch.wait.max.ms") + SILENCE_SLACK_MS,
+            is_enabled: settings.get(setting!("janus.self.fencing")),
+            silence_max_ms: settings.get(setting!("replica.fetch.wait.max.ms").long())
+                + SILENCE_SLACK_MS,
             membership,
             contacts,
         }

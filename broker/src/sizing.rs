@@ -1,16 +1,16 @@
 //! Defaults that scale with the machine: thread counts with its CPU cores, and memory budgets with
 //! the process's memory limit.
 
-use config::Settings;
+use config::{Setting, Settings, setting};
 
 /// (memory setting, divisor): the setting's default is capped at the process's memory limit divided
 /// by the divisor. From a limit of 2 GiB, no default is reduced.
-const MEMORY_SHARES: [(&str, u64); 5] = [
-    ("queued.max.request.bytes", 8),
-    ("janus.queued.max.response.bytes", 8),
-    ("log.cleaner.dedupe.buffer.size", 16),
-    ("fetch.max.bytes", 32),
-    ("janus.log.tail.cache.bytes", 64),
+const MEMORY_SHARES: [(Setting<i64>, u64); 5] = [
+    (setting!("queued.max.request.bytes"), 8),
+    (setting!("janus.queued.max.response.bytes"), 8),
+    (setting!("log.cleaner.dedupe.buffer.size").allow_static(), 16),
+    (setting!("fetch.max.bytes").long(), 32),
+    (setting!("janus.log.tail.cache.bytes"), 64),
 ];
 const BUDGET_BYTES_MIN: u64 = 1 << 20;
 const FETCHERS_MAX: usize = 8;
@@ -33,15 +33,15 @@ impl Resources {
 
     /// Changes only defaults, so explicit values are obeyed.
     pub fn adapt_defaults(self, settings: &mut Settings) {
-        settings.set_default("num.network.threads", self.cores);
-        settings.set_default("num.io.threads", (2 * self.cores).max(8));
+        settings.set_default(setting!("num.network.threads"), self.cores);
+        settings.set_default(setting!("num.io.threads"), (2 * self.cores).max(8));
         settings.set_default(
-            "num.replica.fetchers",
+            setting!("num.replica.fetchers"),
             (network_threads(settings) / 4).clamp(1, FETCHERS_MAX),
         );
         let Some(limit) = self.memory_bytes else { return };
         for (key, divisor) in MEMORY_SHARES {
-            let full = Settings::default().i64(key).unsigned_abs();
+            let full = Settings::default().get(key).unsigned_abs();
             settings.set_default(key, (limit / divisor).clamp(BUDGET_BYTES_MIN, full));
         }
     }
@@ -49,7 +49,7 @@ impl Resources {
 
 /// The worker threads of the broker's runtime.
 pub fn network_threads(settings: &Settings) -> usize {
-    settings.i32("num.network.threads").unsigned_abs() as usize
+    settings.get(setting!("num.network.threads")).unsigned_abs() as usize
 }
 
 /// The threads for reads from disk, compaction and other file work.
@@ -59,9 +59,13 @@ pub fn blocking_threads(settings: &Settings) -> usize {
 
 /// Formats the thread counts and memory budgets as one log line.
 pub(crate) fn describe(settings: &Settings) -> String {
-    let threads = ["num.network.threads", "num.io.threads", "num.replica.fetchers"];
+    let threads = [
+        setting!("num.network.threads").long(),
+        setting!("num.io.threads").long().allow_static(),
+        setting!("num.replica.fetchers").long().allow_static(),
+    ];
     let keys = threads.into_iter().chain(MEMORY_SHARES.map(|(key, _)| key));
-    keys.map(|key| format!("{key}={}", settings.i64(key))).collect::<Vec<_>>().join(", ")
+    keys.map(|key| format!("{key}={}", settings.get(key))).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -75,11 +79,16 @@ mod tests {
     }
 
     fn threads(settings: &Settings) -> [i32; 3] {
-        ["num.network.threads", "num.io.threads", "num.replica.fetchers"].map(|it| settings.i32(it))
+        [
+            setting!("num.network.threads"),
+            setting!("num.io.threads").allow_static(),
+            setting!("num.replica.fetchers").allow_static(),
+        ]
+        .map(|it| settings.get(it))
     }
 
     fn budgets_mib(settings: &Settings) -> [i64; 5] {
-        MEMORY_SHARES.map(|(key, _)| settings.i64(key) >> 20)
+        MEMORY_SHARES.map(|(key, _)| settings.get(key) >> 20)
     }
 
     #[test]
@@ -101,7 +110,7 @@ mod tests {
         let text = "num.network.threads=24\nnum.io.threads=1\nqueued.max.request.bytes=-1";
         let settings = adapted(text, 2, 256);
         assert_eq!(threads(&settings), [24, 1, 6]);
-        assert_eq!(settings.i64("queued.max.request.bytes"), -1);
-        assert!(!settings.is_set("num.replica.fetchers"));
+        assert_eq!(settings.get(setting!("queued.max.request.bytes")), -1);
+        assert!(!settings.is_set(setting!("num.replica.fetchers")));
     }
 }

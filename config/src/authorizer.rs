@@ -2,8 +2,8 @@
 
 use security::{Authorizer, InvalidPrincipal, Principal};
 
-use crate::Settings;
 use crate::loader::Loader;
+use crate::{Key, Settings, setting};
 
 const CLASS: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
@@ -18,25 +18,35 @@ const ACL_AUTHORIZER: &str = "kafka.security.authorizer.AclAuthorizer";
 impl Settings {
     /// `None` if ACLs are disabled.
     pub fn authorizer(&self) -> Option<Authorizer> {
-        (!self.str(CLASS).trim().is_empty()).then(|| Authorizer {
+        (!self.get(setting!(CLASS)).trim().is_empty()).then(|| Authorizer {
             super_users: self.super_users().flatten().collect(),
-            allow_if_no_acl: self.bool("allow.everyone.if.no.acl.found"),
-            audit_only: self.bool(AUDIT_ONLY),
+            allow_if_no_acl: self.get(setting!("allow.everyone.if.no.acl.found")),
+            audit_only: self.get(setting!(AUDIT_ONLY)),
         })
     }
 
     fn super_users(&self) -> impl Iterator<Item = Result<Principal, InvalidPrincipal>> {
-        self.str(SUPER_USERS).split(';').map(str::trim).filter(|it| !it.is_empty()).map(str::parse)
+        self.get(setting!(SUPER_USERS))
+            .split(';')
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
+            .map(str::parse)
     }
 }
 
 impl Loader {
     pub(crate) fn check_authorizer(&mut self) {
         let enable = format!("set {CLASS}={STANDARD_AUTHORIZER}");
-        match self.settings.str(CLASS).trim() {
+        match self.settings.get(setting!(CLASS)).trim() {
             "" => {
-                for key in [SUPER_USERS, "allow.everyone.if.no.acl.found", AUDIT_ONLY] {
+                let keys: [&Key; 3] = [
+                    setting!(SUPER_USERS).into(),
+                    setting!("allow.everyone.if.no.acl.found").into(),
+                    setting!(AUDIT_ONLY).into(),
+                ];
+                for key in keys {
                     if self.settings.is_set(key) {
+                        let key = key.name;
                         let origin = self.settings.origin(key);
                         self.warn(
                             &origin,
@@ -63,13 +73,13 @@ impl Loader {
                 "write User:alice;User:bob",
             );
         }
-        if self.settings.string(SECRET).is_none_or(str::is_empty) {
+        if self.settings.get(setting!(SECRET)).is_none_or(str::is_empty) {
             let reason = format!(
                 "{CLASS} requires a cluster secret: without one, any client can claim to be a broker and bypass the ACLs"
             );
             self.fail_at(CLASS, reason, format!("set {SECRET} on every server"));
         }
-        if self.settings.bool(AUDIT_ONLY) {
+        if self.settings.get(setting!(AUDIT_ONLY)) {
             let origin = self.settings.origin(AUDIT_ONLY);
             self.warn(&origin, format!("{AUDIT_ONLY} is set, so ACLs are not enforced"));
         }

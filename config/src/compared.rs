@@ -91,8 +91,8 @@ pub fn values<'a>(lookup: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static
 pub fn of_controller(settings: &Settings) -> Vec<Reported> {
     let read = keys().filter(|key| server_key(key).is_some_and(|it| it.scope != Scope::Broker));
     let report = |key: &'static str| {
-        let value = settings.string(key)?.to_owned();
-        Some(Reported { key, value, is_default: !settings.is_set(key) })
+        let value = settings.text_by_name(key)?.to_owned();
+        Some(Reported { key, value, is_default: !settings.is_set(server_key(key)?) })
     };
     read.filter_map(report).collect()
 }
@@ -114,7 +114,7 @@ mod tests {
 
     fn of(text: &str) -> BTreeMap<&'static str, String> {
         let settings = Settings::from_text(&format!("node.id=1\n{text}"), "test", &[]).unwrap();
-        values(|key| settings.string(key))
+        values(|key| settings.text_by_name(key))
     }
 
     #[test]

@@ -65,7 +65,7 @@ impl Settings {
         synonyms.retain(|it| !key.hides(&it.value));
         Described {
             key,
-            value: self.string(key.name).filter(|value| !key.hides(value)).map(Into::into),
+            value: self.text(key).filter(|value| !key.hides(value)).map(Into::into),
             source,
             read_only: key.update == Update::ReadOnly,
             synonyms,

@@ -10,7 +10,7 @@
 //! validated while it is loaded; the getters cannot fail afterwards. `directory` holds the other
 //! thing that stands on disk before a server starts: who a log directory belongs to.
 //!
-//! Read `key`, `keys`, `settings`, `loader`, `server`, `topic`, `dynamic`, in this order.
+//! Read `key`, `keys`, `typed`, `settings`, `loader`, `server`, `topic`, `dynamic`, in this order.
 
 pub mod address;
 mod authorizer;
@@ -38,6 +38,7 @@ mod settings;
 mod source;
 mod suggestion;
 mod topic;
+pub mod typed;
 mod variable;
 
 pub use authorizer::STANDARD_AUTHORIZER;
@@ -58,7 +59,8 @@ pub use loader::{LITERAL_VARIABLES, environment};
 pub use properties::{property_line, set_in_text};
 pub use properties_file::{InvalidLine, PropertiesFile};
 pub use server::{Role, Server};
-pub use settings::Settings;
+pub use settings::{DynamicSettings, Settings};
 pub use source::Source;
 pub use topic::{CompressionType, Synonym, TimestampType, TopicSettings};
+pub use typed::{DynamicSetting, Setting};
 pub use variable::Variable;

@@ -7,7 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use crate::address::{self, VoterAddress, is_wildcard};
 use crate::key::{elements, parse_host_port};
-use crate::{ConfigError, ConfigErrors, Settings};
+use crate::typed::List;
+use crate::{ConfigError, ConfigErrors, Setting, Settings, setting};
 
 /// The name under which `janus.metrics.listener` takes `listener.name.*` keys.
 pub const METRICS_LISTENER: &str = "METRICS";
@@ -173,7 +174,7 @@ struct Endpoint {
 }
 
 fn controller_names(settings: &Settings) -> Vec<String> {
-    settings.list("controller.listener.names").iter().map(|it| it.to_uppercase()).collect()
+    settings.get(setting!("controller.listener.names")).iter().map(|it| it.to_uppercase()).collect()
 }
 
 /// Reads the keys of listeners and gathers what is wrong with them.
@@ -183,7 +184,12 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn fail(&mut self, key: &str, reason: impl Into<String>, suggestion: impl Into<String>) {
+    fn fail(
+        &mut self,
+        key: impl AsRef<str>,
+        reason: impl Into<String>,
+        suggestion: impl Into<String>,
+    ) {
         self.errors.push(self.settings.error(key, reason, suggestion));
     }
 
@@ -205,9 +211,9 @@ impl Reader<'_> {
 
     fn listeners(&mut self, host_name: &str, controllers: &[String]) -> Vec<Listener> {
         let protocols = self.protocols();
-        let endpoints = self.endpoints("listeners");
+        let endpoints = self.endpoints(setting!("listeners").allow_static());
         self.check_ports(&endpoints);
-        let advertised = self.endpoints("advertised.listeners");
+        let advertised = self.endpoints(setting!("advertised.listeners"));
         for it in &advertised {
             if !endpoints.iter().any(|endpoint| endpoint.name == it.name) {
                 let reason = format!(
@@ -234,7 +240,7 @@ impl Reader<'_> {
                     None => (host_name.to_owned(), told.port),
                 };
             if is_wildcard(&advertised_host) {
-                let key = match self.settings.is_set("advertised.listeners") {
+                let key = match self.settings.is_set(setting!("advertised.listeners")) {
                     true => "advertised.listeners",
                     false => "listeners",
                 };
@@ -261,7 +267,7 @@ impl Reader<'_> {
 
     /// This server's entry in `controller.quorum.voters`, at which the other voters reach it.
     fn own_voter(&self) -> Option<VoterAddress> {
-        let id: i32 = self.settings.string("node.id")?.parse().ok()?;
+        let id = self.settings.get(setting!("node.id"))?;
         self.settings.voters().into_iter().find(|it| it.id == id && !is_wildcard(&it.host))
     }
 
@@ -271,13 +277,13 @@ impl Reader<'_> {
         protocols: &BTreeMap<String, SecurityProtocol>,
         is_controller: bool,
     ) -> SecurityProtocol {
-        let key = "listener.security.protocol.map";
+        let key = setting!("listener.security.protocol.map").allow_static();
         match protocols.get(name) {
             Some(protocol) => return *protocol,
             // As in Kafka, while nobody has written a map.
             None if is_controller && !self.settings.is_set(key) => {}
             None => {
-                let at = if self.settings.is_set(key) { key } else { "listeners" };
+                let at = if self.settings.is_set(key) { key.name() } else { "listeners" };
                 let reason = format!("{key}: no security protocol is defined for listener {name}");
                 let suggestion = format!(
                     "add {name}:PLAINTEXT, {name}:SSL or {name}:SASL_SSL to the map, or use a name \
@@ -290,9 +296,9 @@ impl Reader<'_> {
     }
 
     fn protocols(&mut self) -> BTreeMap<String, SecurityProtocol> {
-        let key = "listener.security.protocol.map";
+        let key = setting!("listener.security.protocol.map").allow_static();
         let mut protocols = BTreeMap::new();
-        for entry in elements(self.settings.str(key)) {
+        for entry in elements(self.settings.get(key)) {
             let pair = entry.split_once(':').map(|(name, it)| (name.trim(), it.trim()));
             let Some((name, protocol)) = pair.filter(|(name, _)| !name.is_empty()) else {
                 let reason = format!("{key}: '{entry}' is not in the form NAME:PROTOCOL");
@@ -315,7 +321,7 @@ impl Reader<'_> {
         protocols
     }
 
-    fn endpoints(&mut self, key: &'static str) -> Vec<Endpoint> {
+    fn endpoints(&mut self, key: Setting<List>) -> Vec<Endpoint> {
         let parse = |text: &str| {
             let (name, address) = text.split_once("://")?;
             let (host, port) = parse_host_port(address)?;
@@ -323,7 +329,7 @@ impl Reader<'_> {
             named.then(|| Endpoint { name: name.to_uppercase(), host: host.to_string(), port })
         };
         let mut endpoints: Vec<Endpoint> = Vec::new();
-        for text in self.settings.list(key) {
+        for text in self.settings.get(key) {
             let Some(endpoint) = parse(text) else {
                 let reason = format!("{key}: '{text}' is not in the form NAME://host:port");
                 let suggestion = "use a value such as PLAINTEXT://localhost:9092, with a port no \
@@ -345,7 +351,7 @@ impl Reader<'_> {
     fn check_ports(&mut self, endpoints: &[Endpoint]) {
         let watched: Vec<(String, u16)> = self
             .settings
-            .list("janus.metrics.listener")
+            .get(setting!("janus.metrics.listener"))
             .into_iter()
             .filter_map(|text| parse_host_port(text).map(|(host, port)| (host.to_string(), port)))
             .collect();
@@ -367,11 +373,11 @@ impl Reader<'_> {
     }
 
     fn inter_broker(&mut self, listeners: &[Listener]) -> String {
-        let key = "inter.broker.listener.name";
+        let key = setting!("inter.broker.listener.name");
         let names: Vec<&str> = listeners.iter().map(|it| it.name.as_str()).collect();
         let options = format!("choose one of {}", names.join(", "));
-        if let Some(name) = self.settings.string(key).filter(|it| !it.is_empty()) {
-            if self.settings.is_set("security.inter.broker.protocol") {
+        if let Some(name) = self.settings.get(key).filter(|it| !it.is_empty()) {
+            if self.settings.is_set(setting!("security.inter.broker.protocol")) {
                 let reason =
                     format!("{key}: cannot be set together with security.inter.broker.protocol");
                 self.fail(key, reason, "set only one of the two");
@@ -382,7 +388,7 @@ impl Reader<'_> {
             }
             return found.map(|it| it.name.clone()).unwrap_or_default();
         }
-        let protocol = self.settings.str("security.inter.broker.protocol");
+        let protocol = self.settings.get(setting!("security.inter.broker.protocol"));
         // Kafka's default is the listener that is called like the protocol. A broker with one
         // listener leaves no choice anyway.
         let named = listeners.iter().find(|it| it.name.eq_ignore_ascii_case(protocol));

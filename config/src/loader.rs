@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::listener_keys::{self, ListenerValue, known_key, listener_key};
-use crate::properties;
 use crate::providers::{self, Providers, is_provider_key};
 use crate::{Key, Settings, Source, Usage, Variable, nearest, server_key, server_keys};
+use crate::{properties, setting};
 
 /// Lists the variables, separated by commas, whose backslashes are ordinary characters.
 pub const LITERAL_VARIABLES: &str = "JANUS_LITERAL_VARIABLES";
@@ -128,7 +128,7 @@ impl Loader {
     /// The same at the place of `key`.
     pub(crate) fn fail_at(
         &mut self,
-        key: &str,
+        key: impl AsRef<str>,
         reason: impl Into<String>,
         suggestion: impl Into<String>,
     ) {
@@ -288,18 +288,39 @@ impl Loader {
     fn check_together(&mut self) {
         self.check_node_id();
         let no_more_than = [
-            ("replica.fetch.wait.max.ms", "replica.lag.time.max.ms"),
-            ("group.min.session.timeout.ms", "group.max.session.timeout.ms"),
-            ("group.consumer.min.session.timeout.ms", "group.consumer.session.timeout.ms"),
-            ("group.consumer.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
-            ("group.consumer.min.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms"),
-            ("group.consumer.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"),
-            ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
-            ("socket.connection.setup.timeout.ms", "socket.connection.setup.timeout.max.ms"),
+            (setting!("replica.fetch.wait.max.ms").long(), setting!("replica.lag.time.max.ms")),
+            (
+                setting!("group.min.session.timeout.ms").long(),
+                setting!("group.max.session.timeout.ms").long(),
+            ),
+            (
+                setting!("group.consumer.min.session.timeout.ms").long(),
+                setting!("group.consumer.session.timeout.ms").long(),
+            ),
+            (
+                setting!("group.consumer.session.timeout.ms").long(),
+                setting!("group.consumer.max.session.timeout.ms").long(),
+            ),
+            (
+                setting!("group.consumer.min.heartbeat.interval.ms").long(),
+                setting!("group.consumer.heartbeat.interval.ms").long(),
+            ),
+            (
+                setting!("group.consumer.heartbeat.interval.ms").long(),
+                setting!("group.consumer.max.heartbeat.interval.ms").long(),
+            ),
+            (
+                setting!("log.cleaner.min.compaction.lag.ms").allow_static(),
+                setting!("log.cleaner.max.compaction.lag.ms").allow_static(),
+            ),
+            (
+                setting!("socket.connection.setup.timeout.ms"),
+                setting!("socket.connection.setup.timeout.max.ms"),
+            ),
         ];
         for (low, high) in no_more_than {
-            let (small, large) = (self.settings.i64(low), self.settings.i64(high));
-            if small > large && self.sound(&[low, high]) {
+            let (small, large) = (self.settings.get(low), self.settings.get(high));
+            if small > large && self.sound(&[low.name(), high.name()]) {
                 let at = if self.settings.is_set(low) { low } else { high };
                 let reason = format!("{low} ({small}) must not exceed {high} ({large})");
                 self.fail_at(at, reason, format!("decrease {low} or increase {high}"));
@@ -344,9 +365,10 @@ impl Loader {
 
     /// A session that ends before the next heartbeat would fence everybody.
     fn check_session(&mut self) {
-        let (interval, timeout) = ("broker.heartbeat.interval.ms", "broker.session.timeout.ms");
-        let (beat, session) = (self.settings.i32(interval), self.settings.i32(timeout));
-        if (beat < 1 || session <= beat) && self.sound(&[interval, timeout]) {
+        let (interval, timeout) =
+            (setting!("broker.heartbeat.interval.ms"), setting!("broker.session.timeout.ms"));
+        let (beat, session) = (self.settings.get(interval), self.settings.get(timeout));
+        if (beat < 1 || session <= beat) && self.sound(&[interval.name(), timeout.name()]) {
             let at = if self.settings.is_set(timeout) { timeout } else { interval };
             let reason = format!(
                 "{timeout} ({session}) must be greater than {interval} ({beat}), which must be \
@@ -360,9 +382,12 @@ impl Loader {
 
     /// Who sets both means topics that are created without numbers of their own.
     fn check_replicas(&mut self) {
-        let (minimum, factor) = ("min.insync.replicas", "default.replication.factor");
+        let (minimum, factor) = (
+            setting!("min.insync.replicas").allow_static(),
+            setting!("default.replication.factor"),
+        );
         let both = self.settings.is_set(minimum) && self.settings.is_set(factor);
-        let (isr, replicas) = (self.settings.i32(minimum), self.settings.i32(factor));
+        let (isr, replicas) = (self.settings.get(minimum), self.settings.get(factor));
         if both && isr > replicas {
             let reason = format!(
                 "{minimum} ({isr}) exceeds {factor} ({replicas}), so every write with acks=all \
@@ -373,7 +398,7 @@ impl Loader {
     }
 
     fn check_directories(&mut self) {
-        let key = if self.settings.is_set("log.dirs") { "log.dirs" } else { "log.dir" };
+        let key = if self.settings.is_set(setting!("log.dirs")) { "log.dirs" } else { "log.dir" };
         let directories = self.settings.log_dirs();
         if directories.is_empty() {
             let suggestion = "specify at least one directory, such as log.dirs=/var/lib/janus";
@@ -394,15 +419,17 @@ impl Loader {
                 self.warn(&origin, warning);
             }
         }
-        for key in ["log.dirs", "log.dir", "metadata.log.dir", "janus.log.dir"] {
-            let paths: Vec<String> = match key {
-                "log.dirs" | "log.dir" => {
-                    self.settings.list(key).into_iter().map(Into::into).collect()
-                }
-                _ => self.settings.string(key).map(Into::into).into_iter().collect(),
-            };
+        let settings = self.settings.clone();
+        let lists = [setting!("log.dirs"), setting!("log.dir")]
+            .into_iter()
+            .filter(|it| settings.is_set(*it));
+        let lists = lists.map(|it| (it.name(), settings.get(it)));
+        let single = [setting!("metadata.log.dir"), setting!("janus.log.dir")];
+        for (key, paths) in
+            lists.chain(single.map(|it| (it.name(), Vec::from_iter(settings.get(it)))))
+        {
             for path in paths {
-                if self.settings.is_set(key) && Path::new(&path).is_file() {
+                if Path::new(path).is_file() {
                     let reason = format!("{key}: {path} is a file");
                     self.fail_at(key, reason, "specify a directory");
                 }

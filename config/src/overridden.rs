@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::topic::{Synonym, synonyms};
-use crate::{Key, Role, Scope, Settings, Source, Usage, server_keys, topic_keys};
+use crate::{Key, Role, Scope, Settings, Source, Usage, server_keys, setting, topic_keys};
 
 /// Kafka accepts dynamic values for these, and Janus reads them only at startup.
 const STATIC_IN_JANUS: [&str; 1] = ["group.consumer.assignment.interval.ms"];
@@ -21,7 +21,7 @@ impl Settings {
     /// What the dynamic configuration overrides, and which of its keys have no effect.
     pub fn dynamic_warnings(&self) -> BTreeSet<String> {
         let mut warnings: BTreeSet<String> = self.overridden(true).into_iter().collect();
-        for key in server_keys().filter(|it| is_dynamic(self.source(it.name))) {
+        for key in server_keys().filter(|it| is_dynamic(self.source(*it))) {
             let name = key.name;
             if key.usage == Usage::Unused {
                 warnings.insert(format!("dynamic configuration: '{name}' has no effect in Janus"));
@@ -40,8 +40,9 @@ impl Settings {
     /// What another key of the same file overrides, such as `log.retention.hours` next to `log.retention.ms`.
     pub(crate) fn shadowed(&self) -> Vec<String> {
         let mut warnings = self.overridden(false);
-        if self.is_set("log.dir") && self.is_set("log.dirs") {
-            let (origin, dirs) = (self.origin("log.dir"), self.str("log.dirs"));
+        if self.is_set(setting!("log.dir")) && self.is_set(setting!("log.dirs")) {
+            let (origin, dirs) =
+                (self.origin("log.dir"), self.text(setting!("log.dirs")).unwrap_or_default());
             warnings.push(format!("{origin}: log.dir has no effect: log.dirs={dirs} is in force"));
         }
         warnings
@@ -54,7 +55,7 @@ impl Settings {
             Role::Controller => (Scope::Broker, "brokers"),
         };
         let is_own =
-            |key: &Key| matches!(self.source(key.name), Source::File { .. } | Source::Override);
+            |key: &'static Key| matches!(self.source(key), Source::File { .. } | Source::Override);
         let keys =
             server_keys().filter(|it| it.scope == scope && it.usage == Usage::Used && is_own(it));
         let keys = keys.filter(|it| !READ_BY_BOTH.contains(&it.name));

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use crate::listener_keys::{ListenerValue, PREFIX, known_key};
 use crate::loader::Loader;
+use crate::settings::table;
 use crate::variable::{IMAGE_VARIABLES, name_of_variable};
 use crate::{
     ConfigError, Key, Listeners, METRICS_LISTENER, Origin, SecurityProtocol, Settings, Source,
-    Usage, nearest, server_key, server_keys,
+    Usage, nearest, server_key, server_keys, setting,
 };
 
 /// A variable that is almost one of these keys was meant to set it.
@@ -108,7 +109,7 @@ impl Loader {
                 }
                 _ => continue,
             };
-            if !self.settings.is_set(key) {
+            if !self.settings.is_set(table(key)) {
                 self.put(key, value, Source::Environment, origin.clone());
             }
         }
@@ -135,7 +136,8 @@ impl Loader {
                 );
             }
         }
-        let map = self.settings.str("listener.security.protocol.map").to_owned();
+        let map =
+            self.settings.get(setting!("listener.security.protocol.map").allow_static()).to_owned();
         let mapped = map.split(',').filter_map(|entry| Some(entry.split_once(':')?.0.trim()));
         let names = mapped.chain([listeners.controller.as_str(), METRICS_LISTENER]);
         let scopes: Vec<String> =
@@ -176,8 +178,9 @@ impl Loader {
         }
         let asks_for_certificate = key == CLIENT_AUTH && value.value != "none";
         if value.is_for(METRICS_LISTENER) {
-            return (asks_for_certificate && !self.settings.bool("janus.metrics.ssl.enable"))
-                .then_some(("has no effect without TLS", "set janus.metrics.ssl.enable=true"));
+            return (asks_for_certificate
+                && !self.settings.get(setting!("janus.metrics.ssl.enable")))
+            .then_some(("has no effect without TLS", "set janus.metrics.ssl.enable=true"));
         }
         let listener = listeners.listeners.iter().find(|it| value.is_for(&it.name))?;
         let protocol = listener.security_protocol;
@@ -195,7 +198,8 @@ impl Loader {
     /// Only warns, because securing a running cluster sets these keys before the listeners that use them.
     fn check_unprefixed_keys(&mut self, listeners: &Listeners) {
         let protocols = || listeners.listeners.iter().map(|it| it.security_protocol);
-        let asks_for_certificate = self.settings.str(CLIENT_AUTH) != "none";
+        let asks_for_certificate =
+            self.settings.get(setting!(CLIENT_AUTH).allow_static()) != "none";
         if asks_for_certificate
             && !protocols().any(|it| it == SecurityProtocol::Ssl)
             && !self.is_moving_to_tls()
@@ -207,7 +211,10 @@ impl Loader {
             );
         }
         let is_broker = !listeners.inter_broker.is_empty();
-        if is_broker && self.settings.is_set(MECHANISMS) && !protocols().any(|it| it.has_sasl()) {
+        if is_broker
+            && self.settings.is_set(setting!(MECHANISMS))
+            && !protocols().any(|it| it.has_sasl())
+        {
             let origin = self.settings.origin(MECHANISMS);
             self.warn(
                 &origin,
@@ -217,7 +224,7 @@ impl Loader {
     }
 
     fn is_moving_to_tls(&self) -> bool {
-        self.settings.bool("janus.controller.ssl.optional")
+        self.settings.get(setting!("janus.controller.ssl.optional"))
     }
 }
 

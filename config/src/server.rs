@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use crate::loader::Loader;
-use crate::{ConfigErrors, Listeners, Settings, Source, host_name};
+use crate::settings::table;
+use crate::{ConfigErrors, Listeners, Settings, Source, host_name, setting};
 
 /// Which binary reads the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +46,7 @@ impl Server {
         let mut settings = loader.finish()?;
         let mut ineffective = settings.shadowed();
         // A file for both roles already has a warning.
-        if settings.list("process.roles").len() < 2 {
+        if settings.get(setting!("process.roles")).len() < 2 {
             ineffective.extend(settings.misplaced(role));
         }
         settings.warnings.extend(ineffective);
@@ -62,7 +63,7 @@ impl Loader {
             Role::Broker => ("broker", "controller"),
             Role::Controller => ("controller", "broker"),
         };
-        let roles = self.settings.list(key);
+        let roles = self.settings.get(setting!("process.roles"));
         if roles.is_empty() || !self.sound(&[key]) {
             return;
         }
@@ -111,7 +112,7 @@ impl Loader {
             self.fail_at(voters, reason, suggestion);
         }
         // Elsewhere one may be meant to replace the other.
-        let in_file = |key| matches!(self.settings.source(key), Source::File { .. });
+        let in_file = |key| matches!(self.settings.source(table(key)), Source::File { .. });
         let both = in_file(zookeeper) && in_file(voters);
         if both && [zookeeper, voters].iter().all(|key| !self.names_nobody(&[key])) {
             let reason =
@@ -137,7 +138,7 @@ impl Loader {
     /// Whether none of these keys has a value, nor was meant to have one.
     fn names_nobody(&self, keys: &[&str]) -> bool {
         self.sound(keys)
-            && keys.iter().all(|key| self.settings.string(key).is_none_or(str::is_empty))
+            && keys.iter().all(|key| self.settings.text_by_name(key).is_none_or(str::is_empty))
     }
 
     fn listeners(&mut self, role: Role) -> Option<Listeners> {
@@ -167,8 +168,8 @@ impl Loader {
 
     /// A server that others can reach must be able to tell who they are.
     fn check_secret(&mut self, role: Role, listeners: Option<&Listeners>) {
-        let key = "janus.cluster.secret.file";
-        if let Some(path) = self.settings.string(key).filter(|it| !it.is_empty()) {
+        let key = setting!("janus.cluster.secret.file");
+        if let Some(path) = self.settings.get(key).filter(|it| !it.is_empty()) {
             if let Err(error) = std::fs::read(path) {
                 let reason = format!("{key}: cannot read the cluster secret {path}: {error}");
                 let suggestion = "generate a secret with 'head -c 32 /dev/urandom | base64 > \
@@ -187,7 +188,7 @@ impl Loader {
             Role::Controller => listeners.listeners.first(),
         };
         let Some(open) = guarded.filter(|it| !it.is_loopback()) else { return };
-        if !self.settings.bool("janus.insecure") {
+        if !self.settings.get(setting!("janus.insecure")) {
             let reason = format!(
                 "listener {} at {} is reachable from other hosts, but no cluster secret is \
                  configured",

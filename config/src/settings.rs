@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Deref;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use crate::address::{ConnectString, VoterAddress};
-use crate::key::{elements, parse_bool};
 use crate::listener_keys::{ListenerValue, is_per_listener, listener_key};
 use crate::loader::Loader;
+use crate::typed::{List, Value};
 use crate::{
-    ConfigError, ConfigErrors, Key, Origin, Source, Type, Update, server_key, server_keys,
+    ConfigError, ConfigErrors, Key, Origin, Setting, Source, Update, server_key, server_keys,
+    setting,
 };
 
 /// The validated configuration of one server.
 ///
-/// Getters cannot fail: loading checked every value. Asking for a key that is not in the table, or
-/// as another type than the table says, is a programmer's error and panics with the name.
+/// Getters cannot fail: loading checked every value. The compiler checks names and types: see
+/// [`setting!`].
 #[derive(Clone, Default)]
 pub struct Settings {
     pub(crate) fixed: BTreeMap<&'static str, (String, Source)>,
@@ -51,14 +53,14 @@ impl Settings {
     }
 
     /// Where the value of `key` stands; the file as a whole for a default.
-    pub fn origin(&self, key: &str) -> Origin {
-        self.origins.get(key).cloned().unwrap_or_else(|| Origin::File(self.file.clone()))
+    pub fn origin(&self, key: impl AsRef<str>) -> Origin {
+        self.origins.get(key.as_ref()).cloned().unwrap_or_else(|| Origin::File(self.file.clone()))
     }
 
     /// Something that is wrong with the value of `key`.
     pub fn error(
         &self,
-        key: &str,
+        key: impl AsRef<str>,
         reason: impl Into<String>,
         suggestion: impl Into<String>,
     ) -> ConfigError {
@@ -79,8 +81,8 @@ impl Settings {
     }
 
     /// Replaces the default of a key. An explicitly configured value still takes precedence.
-    pub fn set_default(&mut self, key: &str, value: impl ToString) {
-        self.defaults.insert(table(key).name, value.to_string());
+    pub fn set_default(&mut self, key: impl Into<&'static Key>, value: impl ToString) {
+        self.defaults.insert(key.into().name, value.to_string());
     }
 
     /// These settings under the dynamic configuration of all brokers and of this one. Values that
@@ -89,7 +91,7 @@ impl Settings {
         &self,
         default: &BTreeMap<String, String>,
         broker: &BTreeMap<String, String>,
-    ) -> Self {
+    ) -> DynamicSettings {
         let known = |values: &BTreeMap<String, String>, allowed: &[Update]| {
             let known = values.iter().filter_map(|(name, value)| {
                 let key = server_key(name)?;
@@ -116,12 +118,12 @@ impl Settings {
                 })
             })
         });
-        Self {
+        DynamicSettings(Self {
             dynamic_listener_values: prefixed.collect(),
             dynamic_default: known(default, &[Update::ClusterWide]),
             dynamic_broker: known(broker, &[Update::ClusterWide, Update::PerBroker]),
             ..self.clone()
-        }
+        })
     }
 
     /// The security keys of a listener, or of one of its SASL mechanisms, without their prefixes.
@@ -135,7 +137,7 @@ impl Settings {
             let value = match self.listener_value(listener, mechanism, key.name) {
                 Some(own) => own.value.as_str(),
                 None if key.is_sensitive() => &self.fixed.get(key.name)?.0,
-                None => self.string(key.name)?,
+                None => self.text(key)?,
             };
             Some((key.name.to_owned(), value.to_owned()))
         });
@@ -187,110 +189,82 @@ impl Settings {
             .or_else(|| find(listener))
     }
 
-    /// The value, if there is one. Sensitive values are not masked.
-    pub fn string(&self, key: &str) -> Option<&str> {
-        self.find(table(key)).map(|(value, _)| value)
+    /// The value of a key that cannot change while the server runs. Sensitive values are not masked.
+    pub fn get<T: Value>(&self, setting: Setting<T>) -> T::Parsed<'_> {
+        T::parse(self.text(setting))
     }
 
-    /// The value of a key that has a default or is required.
-    pub fn str(&self, key: &str) -> &str {
-        self.string(key).unwrap_or_else(|| panic!("no value and no default for key '{key}'"))
+    /// The unparsed value of a key, if it has one. Sensitive values are not masked.
+    pub fn text(&self, key: impl Into<&'static Key>) -> Option<&str> {
+        self.find(key.into()).map(|(value, _)| value)
     }
 
-    /// A BOOLEAN.
-    pub fn bool(&self, key: &str) -> bool {
-        of_kind(key, &[Type::Boolean]);
-        parse_bool(self.str(key)).expect("validated when it was loaded")
-    }
-
-    /// An INT or a SHORT.
-    pub fn i32(&self, key: &str) -> i32 {
-        self.optional_i32(key).unwrap_or_else(|| panic!("no value and no default for key '{key}'"))
-    }
-
-    /// An INT, a SHORT or a LONG.
-    pub fn i64(&self, key: &str) -> i64 {
-        self.optional_i64(key).unwrap_or_else(|| panic!("no value and no default for key '{key}'"))
-    }
-
-    /// An INT or a SHORT that need not be set.
-    pub fn optional_i32(&self, key: &str) -> Option<i32> {
-        of_kind(key, &[Type::Int, Type::Short]);
-        Some(self.string(key)?.parse().expect("validated when it was loaded"))
-    }
-
-    /// An INT, a SHORT or a LONG that need not be set.
-    pub fn optional_i64(&self, key: &str) -> Option<i64> {
-        of_kind(key, &[Type::Int, Type::Short, Type::Long]);
-        Some(self.string(key)?.parse().expect("validated when it was loaded"))
-    }
-
-    /// Any number.
-    pub fn f64(&self, key: &str) -> f64 {
-        of_kind(key, &[Type::Int, Type::Short, Type::Long, Type::Double]);
-        self.str(key).parse().expect("validated when it was loaded")
-    }
-
-    /// The elements of a LIST. Empty when it is not set.
-    pub fn list(&self, key: &str) -> Vec<&str> {
-        of_kind(key, &[Type::List]);
-        elements(self.string(key).unwrap_or_default()).collect()
+    /// Like [`Self::text`], for a name that is computed at run time. Panics if there is no such key.
+    pub fn text_by_name(&self, name: &str) -> Option<&str> {
+        self.text(table(name))
     }
 
     /// `janus.peer.address.map`: where to reach a node, by its id.
     pub fn peer_addresses(&self) -> BTreeMap<i32, String> {
         let id = |text: &str| text.parse().expect("validated when it was loaded");
-        let pairs = self.pairs("janus.peer.address.map");
+        let pairs = self.pairs(setting!("janus.peer.address.map"));
         pairs.map(|(node, address)| (id(node), address.to_owned())).collect()
     }
 
     /// The entries of `controller.quorum.voters`.
     pub fn voters(&self) -> Vec<VoterAddress> {
-        self.list("controller.quorum.voters").into_iter().filter_map(VoterAddress::parse).collect()
+        self.get(setting!("controller.quorum.voters"))
+            .into_iter()
+            .filter_map(VoterAddress::parse)
+            .collect()
     }
 
     /// `zookeeper.connect`, if it is set.
     pub fn connect_string(&self) -> Option<ConnectString> {
-        ConnectString::parse(self.string("zookeeper.connect")?).ok()
+        ConnectString::parse(self.get(setting!("zookeeper.connect"))?).ok()
     }
 
     /// `janus.zookeeper.address.map`: where to reach a server of the ensemble, by the host and port
     /// that the connect string gives it.
     pub fn zookeeper_addresses(&self) -> BTreeMap<String, String> {
-        let pairs = self.pairs("janus.zookeeper.address.map");
+        let pairs = self.pairs(setting!("janus.zookeeper.address.map"));
         pairs.map(|(server, address)| (server.to_owned(), address.to_owned())).collect()
     }
 
     /// The elements of a LIST of `key=value`, trimmed.
-    fn pairs(&self, key: &str) -> impl Iterator<Item = (&str, &str)> {
-        let pairs = self.list(key).into_iter().filter_map(|it| it.split_once('='));
+    fn pairs(&self, key: Setting<List>) -> impl Iterator<Item = (&str, &str)> {
+        let pairs = self.get(key).into_iter().filter_map(|it| it.split_once('='));
         pairs.map(|(left, right)| (left.trim(), right.trim()))
     }
 
     /// Whether somebody set the key.
-    pub fn is_set(&self, key: &str) -> bool {
+    pub fn is_set(&self, key: impl Into<&'static Key>) -> bool {
         self.source(key) != Source::Default
     }
 
     /// Where the value of a key comes from.
-    pub fn source(&self, key: &str) -> Source {
-        self.find(table(key)).map_or(Source::Default, |(_, source)| source)
+    pub fn source(&self, key: impl Into<&'static Key>) -> Source {
+        self.find(key.into()).map_or(Source::Default, |(_, source)| source)
     }
 
     /// `node.id`, or `broker.id`. -1 if these settings were not loaded but are the defaults.
     pub fn node_id(&self) -> i32 {
-        self.optional_i32("node.id").unwrap_or(-1)
+        self.get(setting!("node.id")).unwrap_or(-1)
     }
 
     /// `log.dirs`, or else `log.dir`, without trailing or doubled slashes and `.` components.
     pub fn log_dirs(&self) -> Vec<PathBuf> {
-        let key = if self.is_set("log.dirs") { "log.dirs" } else { "log.dir" };
-        self.list(key).into_iter().map(normalize_path).collect()
+        let key = if self.is_set(setting!("log.dirs")) {
+            setting!("log.dirs")
+        } else {
+            setting!("log.dir")
+        };
+        self.get(key).into_iter().map(normalize_path).collect()
     }
 
     /// `metadata.log.dir`, or else the first of the log directories.
     pub fn metadata_log_dir(&self) -> PathBuf {
-        match self.string("metadata.log.dir") {
+        match self.get(setting!("metadata.log.dir")) {
             Some(path) => normalize_path(path),
             None => self.log_dirs().into_iter().next().expect("loading refuses an empty list"),
         }
@@ -298,7 +272,7 @@ impl Settings {
 
     /// What somebody set, in order of names, with sensitive values masked: for the log.
     pub fn effective(&self) -> impl Iterator<Item = (&'static str, &str, Source)> {
-        server_keys().filter(|key| self.is_set(key.name)).filter_map(|key| {
+        server_keys().filter(|key| self.is_set(*key)).filter_map(|key| {
             let (value, source) = self.find(key)?;
             Some((key.name, if key.is_sensitive() { "[hidden]" } else { value }, source))
         })
@@ -321,6 +295,28 @@ impl Settings {
     }
 }
 
+/// A broker's settings with the dynamic configuration applied.
+#[derive(Clone, Debug)]
+pub struct DynamicSettings(Settings);
+
+impl DynamicSettings {
+    /// The current value of any key.
+    pub fn get<T: Value, const DYNAMIC: bool>(
+        &self,
+        setting: Setting<T, DYNAMIC>,
+    ) -> T::Parsed<'_> {
+        T::parse(self.text(setting))
+    }
+}
+
+impl Deref for DynamicSettings {
+    type Target = Settings;
+
+    fn deref(&self) -> &Settings {
+        &self.0
+    }
+}
+
 /// Without secrets.
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -337,11 +333,6 @@ fn normalize_path(path: &str) -> PathBuf {
     if normalized.as_os_str().is_empty() && !path.is_empty() { ".".into() } else { normalized }
 }
 
-fn table(name: &str) -> &'static Key {
+pub(crate) fn table(name: &str) -> &'static Key {
     server_key(name).unwrap_or_else(|| panic!("key '{name}' is not in the table of keys"))
-}
-
-fn of_kind(name: &str, kinds: &[Type]) {
-    let kind = table(name).kind;
-    assert!(kinds.contains(&kind), "key '{name}' is of type {kind}, not one of {kinds:?}");
 }

@@ -1,6 +1,6 @@
 //! Loading a server's file: precedence, and errors that say where and what to do.
 
-use config::{Scope, Settings, Source, Usage, server_keys, topic_keys};
+use config::{Scope, Settings, Source, Usage, server_keys, setting, topic_keys};
 
 fn errors(text: &str, overrides: &[&str]) -> String {
     let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
@@ -35,20 +35,20 @@ fn an_override_beats_the_environment_and_that_beats_the_file() {
     ];
     let settings = load(text, &["min.insync.replicas=4"], &environment);
     assert_eq!(settings.node_id(), 1);
-    assert_eq!(settings.i32("broker.id"), 1, "the older name follows");
-    assert_eq!(settings.list("log.dirs"), ["/a", "/b"]);
+    assert_eq!(settings.get(setting!("broker.id")), 1, "the older name follows");
+    assert_eq!(settings.get(setting!("log.dirs")), ["/a", "/b"]);
     assert_eq!(settings.log_dirs().len(), 2);
-    assert_eq!(settings.i32("num.partitions"), 3);
-    assert_eq!(settings.i32("min.insync.replicas"), 4);
-    assert_eq!(settings.string("broker.rack"), Some("a=b"));
-    assert_eq!(settings.source("node.id"), Source::File { line: 2 });
-    assert_eq!(settings.source("num.partitions"), Source::Environment);
-    assert_eq!(settings.source("min.insync.replicas"), Source::Override);
-    assert_eq!(settings.source("log.retention.hours"), Source::Default);
+    assert_eq!(settings.get(setting!("num.partitions")), 3);
+    assert_eq!(settings.get(setting!("min.insync.replicas").allow_static()), 4);
+    assert_eq!(settings.get(setting!("broker.rack")), Some("a=b"));
+    assert_eq!(settings.source(setting!("node.id")), Source::File { line: 2 });
+    assert_eq!(settings.source(setting!("num.partitions")), Source::Environment);
+    assert_eq!(settings.source(setting!("min.insync.replicas")), Source::Override);
+    assert_eq!(settings.source(setting!("log.retention.hours")), Source::Default);
     assert!(settings.warnings().is_empty(), "{:?}", settings.warnings());
-    assert!(settings.bool("janus.self.fencing"));
-    assert_eq!(settings.i64("log.retention.hours"), 168);
-    assert_eq!(settings.f64("log.cleaner.min.cleanable.ratio"), 0.5);
+    assert!(settings.get(setting!("janus.self.fencing")));
+    assert_eq!(settings.get(setting!("log.retention.hours").long()), 168);
+    assert_eq!(settings.get(setting!("log.cleaner.min.cleanable.ratio").allow_static()), 0.5);
 }
 
 #[test]
@@ -90,7 +90,11 @@ fn a_variable_is_parsed_as_the_value_of_a_property() {
     ] {
         for variable in ["KAFKA_SSL_KEY_PASSWORD", "KAFKA_CFG_SSL_KEY_PASSWORD"] {
             let settings = load("node.id=1", &[], &[(variable, text)]);
-            assert_eq!(settings.string("ssl.key.password"), Some(value), "{text:?}");
+            assert_eq!(
+                settings.get(setting!("ssl.key.password").allow_static()),
+                Some(value),
+                "{text:?}"
+            );
             let [warning] = settings.warnings() else { panic!("{:?}", settings.warnings()) };
             assert!(warning.contains(variable) && warning.contains("0.2.0"), "{warning}");
             assert!(!warning.contains("one"), "the value is not shown: {warning}");
@@ -110,7 +114,7 @@ fn a_variable_without_escapes_is_unchanged_and_gets_no_warning() {
         let environment: Vec<_> =
             [("KAFKA_SSL_KEY_PASSWORD", text)].into_iter().chain(more).collect();
         let settings = load("node.id=1", &[], &environment);
-        assert_eq!(settings.string("ssl.key.password"), Some(text));
+        assert_eq!(settings.get(setting!("ssl.key.password").allow_static()), Some(text));
         assert!(settings.warnings().is_empty(), "{:?}", settings.warnings());
     }
 }
@@ -195,14 +199,14 @@ fn keys_of_kafka_without_effect_warn_once() {
     assert_eq!(settings.warnings().len(), 5, "{warnings}");
     assert!(warnings.contains("f:2: 'background.threads' has no effect in Janus"), "{warnings}");
     assert!(warnings.contains("f:6: duplicate key 'num.partitions'; line 5 has no effect"));
-    assert_eq!(settings.i32("num.partitions"), 2);
+    assert_eq!(settings.get(setting!("num.partitions")), 2);
 }
 
 #[test]
 fn secrets_do_not_reach_the_log() {
     let settings = Settings::from_text("node.id=1\nssl.key.password=hunter2", "f", &[]).unwrap();
     assert!(!format!("{settings:?}").contains("hunter2"));
-    assert_eq!(settings.string("ssl.key.password"), Some("hunter2"));
+    assert_eq!(settings.get(setting!("ssl.key.password").allow_static()), Some("hunter2"));
 }
 
 #[test]
@@ -229,8 +233,8 @@ fn server_and_client_properties_are_read_as_editors_save_them() {
     for bytes in saved {
         std::fs::write(file.path(), bytes).unwrap();
         let settings = Settings::load(file.path(), &[], std::iter::empty()).unwrap();
-        assert_eq!((settings.node_id(), settings.string("broker.rack")), (1, Some("Süd")));
-        assert_eq!(settings.source("broker.rack"), Source::File { line: 3 });
+        assert_eq!((settings.node_id(), settings.get(setting!("broker.rack"))), (1, Some("Süd")));
+        assert_eq!(settings.source(setting!("broker.rack")), Source::File { line: 3 });
         let client = config::client_properties::read(file.path()).unwrap();
         assert_eq!((&*client["node.id"], &*client["broker.rack"]), ("1", "Süd"));
     }
@@ -253,13 +257,7 @@ fn quotes_and_comments_are_named_as_the_cause_without_showing_a_password() {
 #[test]
 #[should_panic(expected = "key 'no.such.key' is not in the table of keys")]
 fn asking_for_a_key_that_is_not_there_is_a_programmers_error() {
-    Settings::default().string("no.such.key");
-}
-
-#[test]
-#[should_panic(expected = "key 'num.partitions' is of type INT")]
-fn asking_for_another_type_is_a_programmers_error() {
-    Settings::default().bool("num.partitions");
+    Settings::default().text_by_name("no.such.key");
 }
 
 #[test]

@@ -3,13 +3,13 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use config::address::is_wildcard;
-use config::{Listener, Settings};
+use config::{Listener, Settings, setting};
 
 /// The configured host. If there is none, other machines may be unable to resolve this machine's
 /// name, so this returns the IP address from which the rest of the cluster is reached.
 pub fn host(settings: &Settings, listener: &Listener) -> String {
     let (name, voters) = (&listener.advertised_host, settings.voters());
-    let advertised = settings.list("advertised.listeners");
+    let advertised = settings.get(setting!("advertised.listeners"));
     let is_configured = listener.host == *name
         || advertised.iter().any(|it| it.contains(name))
         || voters.iter().any(|it| it.host == *name);
@@ -22,7 +22,9 @@ pub fn host(settings: &Settings, listener: &Listener) -> String {
         return name.clone();
     }
     let mut peers = Vec::from_iter(voters.iter().map(|it| it.endpoint()));
-    peers.extend(settings.list("controller.quorum.bootstrap.servers").into_iter().map(Into::into));
+    peers.extend(
+        settings.get(setting!("controller.quorum.bootstrap.servers")).into_iter().map(Into::into),
+    );
     peers.extend(settings.connect_string().into_iter().flat_map(|it| it.servers));
     let sources = peers.iter().flat_map(resolve).filter_map(source_address);
     match sources.min_by_key(IpAddr::is_loopback) {

@@ -9,7 +9,7 @@ pub mod raft;
 mod stores;
 pub mod zookeeper;
 
-use config::Settings;
+use config::{Setting, Settings};
 use controller_core::quorum::StoreError;
 
 pub use stores::ControllerStores;
@@ -45,6 +45,6 @@ impl From<Failure> for StoreError {
 }
 
 /// Reads a setting whose validation rejects negative values.
-pub fn positive(settings: &Settings, key: &str) -> u64 {
-    settings.i64(key).max(0).unsigned_abs()
+pub fn positive(settings: &Settings, key: Setting<i64>) -> u64 {
+    settings.get(key).max(0).unsigned_abs()
 }

@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
 use config::directory::{self, DirectoryError, FormattedDirectory, Marker};
-use config::{Role, Server, Settings, pinned_features};
+use config::{Role, Server, Setting, Settings, pinned_features, setting};
 use controller_core::access::AccessOptions;
 use controller_core::driver::{Balance, Options};
 use controller_core::identity::CheckpointFile;
@@ -102,7 +102,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
         build()
     );
     let mut metrics_endpoints = Vec::new();
-    for address in settings.list("janus.metrics.listener") {
+    for address in settings.get(setting!("janus.metrics.listener")) {
         let listener = TcpListener::bind(address).await;
         let listener = listener.with_context(|| format!("listen on {address}"))?;
         metrics_endpoints.push(security.metrics_endpoint(listener));
@@ -152,9 +152,9 @@ fn node(
     addresses: BTreeMap<ControllerId, String>,
     metrics_endpoints: Vec<telemetry::Endpoint>,
 ) -> Node {
-    let balance = settings.bool("auto.leader.rebalance.enable").then(|| Balance {
-        interval: seconds(settings, "leader.imbalance.check.interval.seconds"),
-        imbalance_percentage: settings.i32("leader.imbalance.per.broker.percentage"),
+    let balance = settings.get(setting!("auto.leader.rebalance.enable")).then(|| Balance {
+        interval: seconds(settings, setting!("leader.imbalance.check.interval.seconds")),
+        imbalance_percentage: settings.get(setting!("leader.imbalance.per.broker.percentage")),
     });
     let options = Options {
         cluster_id: directory.cluster_id.to_string(),
@@ -163,20 +163,23 @@ fn node(
         pinned_features,
         defaults: Defaults::new(settings),
         access: AccessOptions::new(settings),
-        fence_on_process_death: settings.bool("janus.fence.on.process.death"),
-        probe_on_takeover: settings.bool("janus.probe.brokers.on.takeover"),
+        fence_on_process_death: settings.get(setting!("janus.fence.on.process.death")),
+        probe_on_takeover: settings.get(setting!("janus.probe.brokers.on.takeover")),
         balance,
-        leaderless_interval: milliseconds(settings, "unclean.leader.election.interval.ms"),
+        leaderless_interval: milliseconds(
+            settings,
+            setting!("unclean.leader.election.interval.ms"),
+        ),
         inter_broker_listener: settings
-            .string("inter.broker.listener.name")
+            .get(setting!("inter.broker.listener.name"))
             .unwrap_or_default()
             .to_uppercase(),
         addresses,
     };
     Node {
         options,
-        heartbeat_interval: milliseconds(settings, "broker.heartbeat.interval.ms"),
-        session_timeout: milliseconds(settings, "broker.session.timeout.ms"),
+        heartbeat_interval: milliseconds(settings, setting!("broker.heartbeat.interval.ms").long()),
+        session_timeout: milliseconds(settings, setting!("broker.session.timeout.ms").long()),
         secret: security.secret.clone(),
         tls: security.controllers.clone(),
         metrics_endpoints,
@@ -213,10 +216,10 @@ fn read_pinned_features(directory: &FormattedDirectory) -> Result<Levels, Failur
     Ok(pinned)
 }
 
-fn milliseconds(settings: &Settings, key: &str) -> Duration {
+fn milliseconds(settings: &Settings, key: Setting<i64>) -> Duration {
     Duration::from_millis(positive(settings, key))
 }
 
-fn seconds(settings: &Settings, key: &str) -> Duration {
+fn seconds(settings: &Settings, key: Setting<i64>) -> Duration {
     Duration::from_secs(positive(settings, key))
 }

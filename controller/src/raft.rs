@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
-use config::Settings;
 use config::directory::{self, FormattedDirectory};
+use config::{Settings, setting};
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::QuorumMember;
 use metadata::switch::FIRST_GENERATION;
@@ -57,10 +57,12 @@ pub fn configuration(
     security: &Security,
     addresses: &BTreeMap<ControllerId, String>,
 ) -> Result<RaftConfig, Failure> {
-    let election_timeout_ms = positive(settings, "controller.quorum.election.timeout.ms");
+    let election_timeout_ms =
+        positive(settings, setting!("controller.quorum.election.timeout.ms").long());
     // Kafka's setting counts bytes. Convert it to entries, which are typically about 2 KiB.
-    let snapshot_bytes = positive(settings, "metadata.log.max.record.bytes.between.snapshots");
-    let bootstrap_servers = settings.list("controller.quorum.bootstrap.servers");
+    let snapshot_bytes =
+        positive(settings, setting!("metadata.log.max.record.bytes.between.snapshots"));
+    let bootstrap_servers = settings.get(setting!("controller.quorum.bootstrap.servers"));
     Ok(RaftConfig {
         node_id: me.id,
         cluster_id: directory.cluster_id.to_string(),
@@ -80,7 +82,7 @@ pub fn configuration(
         peer_address_map: addresses.clone(),
         secret: security.secret.clone(),
         tls: security.controllers.connector.clone(),
-        fast_failover: settings.bool("janus.fence.on.process.death"),
+        fast_failover: settings.get(setting!("janus.fence.on.process.death")),
     })
 }
 

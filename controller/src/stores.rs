@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use tonic::service::Routes;
 use tracing::{info, warn};
 
-use config::Settings;
 use config::directory::FormattedDirectory;
 use config::initial_users::{self, InitialUser};
+use config::{Settings, setting};
 use controller_core::quorum::{Quorum, StoreError};
 use controller_core::switch::Stores;
 use grpc::ZnodeLease;
@@ -122,7 +122,7 @@ impl ControllerStores {
     }
 
     fn zookeeper_connect(&self) -> Option<&str> {
-        self.settings.string("zookeeper.connect").filter(|it| !it.is_empty())
+        self.settings.get(setting!("zookeeper.connect")).filter(|it| !it.is_empty())
     }
 
     fn configured(&self) -> Store {
@@ -349,7 +349,7 @@ impl Stores for ControllerStores {
     }
 
     fn controllers(&self) -> Vec<String> {
-        let bootstrap = self.settings.list("controller.quorum.bootstrap.servers");
+        let bootstrap = self.settings.get(setting!("controller.quorum.bootstrap.servers"));
         let voters = raft::initial_controllers(&self.settings);
         let address = |it: Voter| self.addresses.get(&it.id).cloned().unwrap_or(it.endpoint);
         let voters = voters.into_iter().map(address);

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use config::Settings;
 use config::directory::FormattedDirectory;
+use config::{Settings, setting};
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::{QuorumMember, ZnodeLease};
 use metadata::features::{JANUS_VERSION, SECURITY};
@@ -64,14 +64,14 @@ pub fn configuration(
         cluster_id: directory.cluster_id.to_string(),
         directory_id: directory.directory_id,
         ignored_metadata: settings
-            .list("janus.zookeeper.ignored.metadata")
+            .get(setting!("janus.zookeeper.ignored.metadata"))
             .into_iter()
             .map(str::to_owned)
             .collect(),
         adopted_metadata: adopted_metadata(settings, directory),
         allow_credentials: allows_credentials(settings),
         generation: FIRST_GENERATION,
-        fast_failover: settings.bool("janus.fence.on.process.death"),
+        fast_failover: settings.get(setting!("janus.fence.on.process.death")),
         address_map: addresses.clone(),
         server_address_map: settings.zookeeper_addresses(),
         security: security.clone(),
@@ -80,16 +80,18 @@ pub fn configuration(
 
 /// Whether SCRAM credentials may be written to ZooKeeper.
 pub fn allows_credentials(settings: &Settings) -> bool {
-    settings.bool("zookeeper.set.acl")
-        || settings.bool("janus.zookeeper.allow.unprotected.credentials")
+    settings.get(setting!("zookeeper.set.acl"))
+        || settings.get(setting!("janus.zookeeper.allow.unprotected.credentials"))
 }
 
 /// The kinds of Kafka metadata to adopt from ZooKeeper. ACLs, SCRAM credentials and quotas are
 /// adopted together, so ignoring one, or pinning a feature level that lacks them, rules out all.
 fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<&'static str> {
     let mut kinds = vec!["acls", "scram-credentials", "quotas"];
-    let is_ignored =
-        settings.list("janus.zookeeper.ignored.metadata").iter().any(|it| kinds.contains(it));
+    let is_ignored = settings
+        .get(setting!("janus.zookeeper.ignored.metadata"))
+        .iter()
+        .any(|it| kinds.contains(it));
     let pinned = config::pinned_features::read(&directory.path).unwrap_or_default();
     if is_ignored || pinned.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
         return Vec::new();
@@ -124,9 +126,10 @@ pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
 /// The session timeout of controllers and brokers. Unless it is set, it follows a configured
 /// `broker.session.timeout.ms`, so that a switch from raft mode does not slow down failover.
 pub fn session_timeout_ms(settings: &Settings) -> u32 {
-    let (own, brokers) = ("zookeeper.session.timeout.ms", "broker.session.timeout.ms");
+    let (own, brokers) =
+        (setting!("zookeeper.session.timeout.ms"), setting!("broker.session.timeout.ms"));
     let key = if !settings.is_set(own) && settings.is_set(brokers) { brokers } else { own };
-    u32::try_from(positive(settings, key)).unwrap_or(u32::MAX)
+    u32::try_from(positive(settings, key.long())).unwrap_or(u32::MAX)
 }
 
 /// The controllers that have a session with the ensemble.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use config::Settings;
+use config::{Settings, setting};
 use kafka::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfigs, CreatableTopicResult,
     CreateTopicsRequest, CreateTopicsResponse,
@@ -172,15 +172,15 @@ fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &
         return;
     };
     for (key, requested, in_force) in [
-        ("num.partitions", command.partitions, partitions),
-        ("default.replication.factor", command.replication_factor.into(), factor.into()),
+        (setting!("num.partitions"), command.partitions, partitions),
+        (setting!("default.replication.factor"), command.replication_factor.into(), factor.into()),
     ] {
-        if requested == -1 && settings.is_set(key) && settings.i32(key) != in_force {
+        if requested == -1 && settings.is_set(key) && settings.get(key) != in_force {
             tracing::warn!(
                 "{}: {key}={} had no effect on topic {}: the controller's {in_force} is in force; \
                  set it on the controllers, too",
                 settings.origin(key),
-                settings.i32(key),
+                settings.get(key),
                 command.name
             );
         }
@@ -194,11 +194,11 @@ fn expected(command: &CreateTopic, settings: &Settings) -> (i32, i16) {
         return (command.assignments.len() as i32, first.len() as i16);
     }
     let partitions = match command.partitions {
-        -1 => settings.i32("num.partitions"),
+        -1 => settings.get(setting!("num.partitions")),
         explicit => explicit,
     };
     let factor = match command.replication_factor {
-        -1 => settings.i32("default.replication.factor") as i16,
+        -1 => settings.get(setting!("default.replication.factor")) as i16,
         explicit => explicit,
     };
     (partitions, factor)

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use config::setting;
 use kafka::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
@@ -28,7 +29,7 @@ pub(super) async fn delete_topics(
     let by_name = |name| DeleteTopicState { name: Some(name), topic_id: Uuid::nil() };
     let mut wanted = request.topics;
     wanted.extend(request.topic_names.into_iter().map(by_name));
-    if !context.broker.settings.bool("delete.topic.enable") {
+    if !context.broker.settings.get(setting!("delete.topic.enable")) {
         let error = disabled(context.version);
         let responses = wanted.iter().map(|it| topic_result(it, Err(error.clone()))).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };

@@ -167,10 +167,10 @@ fn secret(name: &str, source: i8) -> Entry {
 /// else the key's default.
 fn broker_fallback(key: &'static Key, settings: &Settings) -> Option<Synonym> {
     let broker_key = config::server_key(&format!("group.{}", key.name));
-    match broker_key.and_then(|it| Some((it.name, settings.string(it.name)?))) {
-        Some((name, value)) => {
-            let source = settings.source(name).wire_id();
-            Some((Str::from_static(name), Some(value.into()), source))
+    match broker_key.and_then(|it| Some((it, settings.text(it)?))) {
+        Some((found, value)) => {
+            let source = settings.source(found).wire_id();
+            Some((Str::from_static(found.name), Some(value.into()), source))
         }
         None => key
             .default

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use ::metadata::control::check_topic_name;
 use ::metadata::{ClusterImage, Partition};
+use config::setting;
 use kafka::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition as DescribedPartition,
@@ -30,7 +31,7 @@ pub(super) async fn describe_topic_partitions(
     }
     let image = context.broker.membership.images.settled().await;
     let start = request.cursor.unwrap_or_default();
-    let limit = context.broker.settings.i32("max.request.partition.size.limit");
+    let limit = context.broker.settings.get(setting!("max.request.partition.size.limit"));
     let limit = limit.min(request.response_partition_limit).max(1);
     if named.is_empty() {
         let remaining =

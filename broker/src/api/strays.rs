@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use config::setting;
 use kafka::ErrorCode;
 use metadata::recovery::{RestoreTopic, Step, first_epoch};
 use metadata::{Command, ReplicaState, Uuid};
@@ -34,7 +35,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
         StraysRequest::List => return blocking(context, |it| Ok(it.report())).await,
         StraysRequest::Status => return status(context).await,
         StraysRequest::Delete(stray) => {
-            if !context.broker.settings.bool("delete.topic.enable") {
+            if !context.broker.settings.get(setting!("delete.topic.enable")) {
                 return Err(ApiError::invalid_request(
                     "deletion is disabled by delete.topic.enable",
                 ));

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use config::setting;
 use kafka::messages::*;
 use kafka::{ApiKey, Chunks, Message};
 use security::{Limit, QuotaEntity, QuotaKey, resolve_quota};
@@ -22,10 +23,12 @@ impl Quota {
     fn find(context: &Context, key: QuotaKey) -> Option<Self> {
         let (broker, user) = (&context.broker, context.caller.principal().name());
         let (entity, rate) = resolve_quota(&broker.image().quotas, key, user, &context.client_id)?;
-        let setting = |key| broker.settings.i32(key).unsigned_abs();
-        let mut limit =
-            Limit::new(rate, Duration::from_secs(setting("quota.window.size.seconds").into()));
-        let windows = limit.burst * setting("quota.window.num");
+        let read = |key| broker.settings.get(key).unsigned_abs();
+        let mut limit = Limit::new(
+            rate,
+            Duration::from_secs(read(setting!("quota.window.size.seconds")).into()),
+        );
+        let windows = limit.burst * read(setting!("quota.window.num"));
         limit.retention = Some(windows);
         if key == QuotaKey::RequestPercentage {
             // Cap the client's debt: a stall of the broker itself counts as request time, and must

@@ -5,14 +5,15 @@
 
 use std::time::Duration;
 
+use config::{Setting, setting};
 use metadata::control::CreateTopic;
 
 use super::Context;
 use super::forward::while_lease_valid;
 use crate::control::SubmitError;
 
-const PARTITIONS: &str = "num.partitions";
-const FACTOR: &str = "default.replication.factor";
+const PARTITIONS: Setting<i32> = setting!("num.partitions");
+const FACTOR: Setting<i32> = setting!("default.replication.factor");
 
 /// Fills in the defaults that only this broker sets.
 pub(super) async fn apply(
@@ -32,9 +33,9 @@ pub(super) async fn apply(
     let controller = context.broker.membership.controller.describe_quorum(timeout);
     let controller = while_lease_valid(context, controller).await?;
     // A controller of an earlier release reports no settings, and keeps deciding.
-    let own = |key: &str| {
-        let is_unset = controller.settings.iter().any(|it| it.key == key && it.is_default);
-        if is_unset { settings.i32(key) } else { -1 }
+    let own = |key: Setting<i32>| {
+        let is_unset = controller.settings.iter().any(|it| it.key == key.name() && it.is_default);
+        if is_unset { settings.get(key) } else { -1 }
     };
     for topic in topics.iter_mut().filter(|it| needs_default(it)) {
         if topic.partitions == -1 {

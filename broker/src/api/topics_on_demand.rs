@@ -6,6 +6,7 @@ use std::time::Duration;
 use ::metadata::control::CreateTopic;
 use ::metadata::features::RESERVED_TOPICS;
 use ::metadata::{Command, ControlError, Uuid};
+use config::{Setting, setting};
 use kafka::{ErrorCode, Str};
 
 use super::Context;
@@ -71,11 +72,12 @@ fn create(broker: &Broker, name: &Str) -> Command {
     };
     // Pass -1 for a key that this broker's configuration does not set, so that the controller's
     // default applies.
-    let own = |key| if broker.settings.is_set(key) { broker.settings.i32(key) } else { -1 };
+    let own =
+        |key: Setting<i32>| if broker.settings.is_set(key) { broker.settings.get(key) } else { -1 };
     let (partitions, replication_factor, configs) = internal.unwrap_or_else(|| {
-        let replication_factor = own("default.replication.factor");
+        let replication_factor = own(setting!("default.replication.factor"));
         let replication_factor = i16::try_from(replication_factor).unwrap_or(i16::MAX);
-        (own("num.partitions"), replication_factor, Default::default())
+        (own(setting!("num.partitions")), replication_factor, Default::default())
     });
     Command::CreateTopic(CreateTopic {
         name: (&**name).into(),

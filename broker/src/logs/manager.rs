@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use config::{Settings, Source};
+use config::{DynamicSettings, Source, setting};
 use metadata::{BrokerId, ClusterImage, TopicPartition, Uuid};
 use mutants::{Mutant, RecoveryPath};
 use partition_log::{DeletedLog, Log, Shared, StorageError, checkpoint, reserve};
@@ -98,12 +98,12 @@ impl LogManager {
         self.options.shared.age_tails();
     }
 
-    /// Applies `cordoned.log.dirs`. `settings` include the dynamic configuration.
-    pub fn configure(&self, settings: &Settings) {
-        let listed = settings.list("cordoned.log.dirs");
+    /// Applies `cordoned.log.dirs`.
+    pub fn configure(&self, settings: &DynamicSettings) {
+        let listed = settings.get(setting!("cordoned.log.dirs"));
         let cordoned: BTreeSet<usize> =
             listed.iter().filter_map(|it| self.directories.find(Path::new(it))).collect();
-        let is_dynamic = settings.source("cordoned.log.dirs") == Source::DynamicBroker;
+        let is_dynamic = settings.source(setting!("cordoned.log.dirs")) == Source::DynamicBroker;
         if listed == ["*"] && !is_dynamic || cordoned.len() == self.directories.len() {
             tracing::warn!(
                 "cordoned.log.dirs: this broker still gets new replicas; run `janus brokers cordon {}`",

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use config::setting;
 use metadata::ClusterImage;
 use telemetry::{Kind, Page};
 
@@ -59,7 +60,11 @@ pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
         })
         .collect();
     write_counts(page, &replicas);
-    write_transactions(page, &replicas, broker.settings.i64("transaction.max.timeout.ms"));
+    write_transactions(
+        page,
+        &replicas,
+        broker.settings.get(setting!("transaction.max.timeout.ms").long()),
+    );
     let shown = &replicas[..replicas.len().min(MEASURED_PARTITIONS)];
     page.gauge(
         "janus_metrics_partitions_left_out",

@@ -12,6 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::setting;
 use metadata::ReplicaState;
 use tokio::time::{Instant, sleep};
 
@@ -47,7 +48,8 @@ impl FailureMonitor {
     /// keeps it from that, and then only a restart helps.
     async fn await_retirement(&self) {
         let (logs, began) = (self.replicas.logs(), Instant::now());
-        let timeout_ms = self.replicas.options().settings.i64("log.dir.failure.timeout.ms");
+        let timeout_ms =
+            self.replicas.options().settings.get(setting!("log.dir.failure.timeout.ms"));
         while let Some(&at) = logs.directories().awaiting_retirement().first() {
             if began.elapsed() > Duration::from_millis(timeout_ms.unsigned_abs()) {
                 let error = "the logs of a failed directory did not close within \

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use config::Settings;
+use config::{DynamicSettings, setting};
 
 use super::Partition;
 use crate::blocking;
@@ -29,11 +29,12 @@ struct Queue {
 
 impl Flusher {
     /// `settings` include the dynamic configuration.
-    pub(super) fn configure(&self, settings: &Settings) {
+    pub(super) fn configure(&self, settings: &DynamicSettings) {
         let mut queue = self.lock();
-        queue.threads_max = settings.i32("num.io.threads").unsigned_abs() as usize;
-        queue.linger =
-            Duration::from_millis(settings.i64("janus.log.flush.linger.ms").unsigned_abs());
+        queue.threads_max = settings.get(setting!("num.io.threads")).unsigned_abs() as usize;
+        queue.linger = Duration::from_millis(
+            settings.get(setting!("janus.log.flush.linger.ms")).unsigned_abs(),
+        );
     }
 
     /// Schedules [`Partition::flush_requested`] on a flush thread, after

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use config::setting;
 use metadata::{ClusterImage, ConfigResource};
 use replica_state::Halt;
 use strays::Halted;
@@ -120,7 +121,8 @@ pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
 /// Reports each halted replica, or resumes it if that is allowed. Returns false after a failure.
 fn check_halted(replicas: &Replicas, image: &ClusterImage) -> bool {
     let (halts, options) = (replicas.halts(), replicas.options());
-    let by_default = dynamic_settings(&options.settings, image, options.me).bool(UNCLEAN_ELECTION);
+    let by_default =
+        dynamic_settings(&options.settings, image, options.me).get(setting!(UNCLEAN_ELECTION));
     let mut succeeded = true;
     for partition in halts.current() {
         let configs = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));

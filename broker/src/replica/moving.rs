@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use config::Settings;
+use config::{DynamicSettings, setting};
 use partition_log::relocation::Pass;
 
 use super::hosted::Hosted;
@@ -54,8 +54,8 @@ impl DirectoryMoves {
         Self { logs, hosted, states, queue: Mutex::default(), bytes_per_second: AtomicU64::new(0) }
     }
 
-    pub(super) fn configure(&self, settings: &Settings) {
-        let rate = settings.i64("replica.alter.log.dirs.io.max.bytes.per.second");
+    pub(super) fn configure(&self, settings: &DynamicSettings) {
+        let rate = settings.get(setting!("replica.alter.log.dirs.io.max.bytes.per.second"));
         self.bytes_per_second.store(rate.unsigned_abs(), Relaxed);
     }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::Settings;
+use config::{Settings, setting};
 use metadata::BrokerId;
 use mutants::RecoveryPath;
 use partition_log::{Log, ReadError, StorageError};
@@ -62,9 +62,11 @@ impl Scrubber {
 
     fn options(&self) -> Options {
         let settings = dynamic_settings(&self.settings, &self.images.load(), self.me);
-        let interval_ms = settings.i64("janus.log.scrub.interval.ms").unsigned_abs();
+        let interval_ms = settings.get(setting!("janus.log.scrub.interval.ms")).unsigned_abs();
         Options {
-            bytes_per_second: settings.i64("janus.log.scrub.max.bytes.per.second").unsigned_abs(),
+            bytes_per_second: settings
+                .get(setting!("janus.log.scrub.max.bytes.per.second"))
+                .unsigned_abs(),
             interval: Duration::from_millis(interval_ms),
             read_at: Instant::now(),
         }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use config::Settings;
+use config::{DynamicSetting, DynamicSettings, setting};
 use metadata::{BrokerId, ClusterImage, ConfigResource, Record, TopicPartition, healing};
 use security::{Limit, TokenBuckets};
 
@@ -47,16 +47,17 @@ struct Scope {
 }
 
 impl Throttles {
-    /// `settings` include the dynamic configuration.
-    pub(super) fn configure(&self, settings: &Settings, image: &ClusterImage) {
-        let (me, heals) = (settings.node_id(), settings.bool(healing::ENABLE));
+    pub(super) fn configure(&self, settings: &DynamicSettings, image: &ClusterImage) {
+        let (me, heals) = (settings.node_id(), settings.get(setting!(healing::ENABLE)));
         self.is_healing_enabled.store(heals, Relaxed);
         let covers_adding =
             heals && image.partitions_on(me).any(|it| it.adding_replicas.contains(&me));
-        self.leader.scope.store(Scope::of(settings, image, "leader", false).map(Arc::new));
+        let leader = ("leader", setting!("leader.replication.throttled.rate"));
+        let follower = ("follower", setting!("follower.replication.throttled.rate"));
+        self.leader.scope.store(Scope::of(settings, image, leader, false).map(Arc::new));
         self.follower
             .scope
-            .store(Scope::of(settings, image, "follower", covers_adding).map(Arc::new));
+            .store(Scope::of(settings, image, follower, covers_adding).map(Arc::new));
     }
 
     pub fn is_healing_enabled(&self) -> bool {
@@ -73,13 +74,13 @@ impl Throttles {
 
 impl Scope {
     fn of(
-        settings: &Settings,
+        settings: &DynamicSettings,
         image: &ClusterImage,
-        side: &str,
+        (side, rate): (&str, DynamicSetting<i64>),
         covers_adding: bool,
     ) -> Option<Self> {
-        let rate = match settings.i64(&format!("{side}.replication.throttled.rate")) {
-            i64::MAX if covers_adding => settings.i64("janus.healing.throttled.rate"),
+        let rate = match settings.get(rate) {
+            i64::MAX if covers_adding => settings.get(setting!("janus.healing.throttled.rate")),
             i64::MAX => return None,
             rate => rate,
         };
@@ -185,7 +186,7 @@ mod tests {
 
     fn configured(rate: &str, replicas: &str) -> (Throttles, ClusterImage) {
         let text = format!("node.id=1\nleader.replication.throttled.rate={rate}");
-        let settings = Settings::from_text(&text, "test", &[]).unwrap();
+        let settings = DynamicSettings::from_text(&text, "test", &[]).unwrap();
         let mut image = ClusterImage::default();
         for index in 0..2 {
             let partition = contract::partition("orders", index, &[1, 2, 3]);
@@ -217,7 +218,7 @@ mod tests {
     #[test]
     fn healing_throttles_a_replica_while_it_is_being_added() {
         let text = "node.id=3\njanus.healing.enable=true\njanus.healing.throttled.rate=1000";
-        let settings = Settings::from_text(text, "test", &[]).unwrap();
+        let settings = DynamicSettings::from_text(text, "test", &[]).unwrap();
         let (throttles, mut image) = configured("1000", "");
         throttles.configure(&settings, &image);
         let id = |index| TopicPartition::new("orders", index);

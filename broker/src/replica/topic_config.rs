@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use config::{CompressionType, Settings, TopicSettings};
+use config::{CompressionType, DynamicSettings, Settings, TopicSettings, setting};
 use metadata::{BrokerId, ClusterImage, ConfigResource};
 use partition_log::LogConfig;
 use records::Codec;
@@ -20,7 +20,7 @@ pub(crate) fn dynamic_settings(
     settings: &Settings,
     image: &ClusterImage,
     me: BrokerId,
-) -> Settings {
+) -> DynamicSettings {
     let values =
         |resource| image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
     let defaults = values(ConfigResource::BrokerDefault);
@@ -31,7 +31,7 @@ pub(crate) fn dynamic_settings(
 /// A cache of the resolved topic configurations for one image.
 pub(super) struct TopicConfigs<'a> {
     image: &'a ClusterImage,
-    settings: Settings,
+    settings: DynamicSettings,
     resolved: BTreeMap<Arc<str>, TopicConfig>,
 }
 
@@ -43,7 +43,7 @@ impl<'a> TopicConfigs<'a> {
     }
 
     /// The broker's settings, including the dynamic configuration.
-    pub(super) fn broker(&self) -> &Settings {
+    pub(super) fn broker(&self) -> &DynamicSettings {
         &self.settings
     }
 
@@ -53,7 +53,7 @@ impl<'a> TopicConfigs<'a> {
     }
 }
 
-fn resolve(broker: &Settings, image: &ClusterImage, topic: &str) -> TopicConfig {
+fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> TopicConfig {
     let overrides = image.configs.get(&ConfigResource::Topic(topic.into()));
     let empty = Default::default();
     let topic = TopicSettings::resolve(broker, overrides.map_or(&empty, |it| &**it));
@@ -89,8 +89,9 @@ fn resolve(broker: &Settings, image: &ClusterImage, topic: &str) -> TopicConfig 
             CompressionType::Lz4 => Some(Codec::Lz4),
             CompressionType::Zstd => Some(Codec::Zstd),
         },
-        validate_compressed_records: broker.bool("janus.produce.validate.compressed.records"),
-        producer_id_expiration_ms: i64::from(broker.i32("producer.id.expiration.ms")),
+        validate_compressed_records: broker
+            .get(setting!("janus.produce.validate.compressed.records")),
+        producer_id_expiration_ms: i64::from(broker.get(setting!("producer.id.expiration.ms"))),
     };
     TopicConfig { log, min_isr: topic.min_insync_replicas.max(1) as usize }
 }

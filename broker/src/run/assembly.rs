@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Listeners, Settings};
+use config::{Listeners, Setting, Settings, setting};
 use grpc::auth::{Credentials, Guard, Role};
 use metadata::Uuid;
 use metadata::features::Build;
@@ -86,7 +86,7 @@ pub(super) fn assemble(
         incarnation: Uuid::new_v4(),
         build: build.clone(),
         listeners: advertised,
-        rack: settings.string("broker.rack").map(str::to_owned),
+        rack: settings.get(setting!("broker.rack")).map(str::to_owned),
         log_dirs: directories.iter().map(|it| it.id).collect(),
         previous_epoch: storage.previous_epoch,
     };
@@ -97,7 +97,8 @@ pub(super) fn assemble(
             cluster_id: cluster_id.clone(),
             credentials,
             registration,
-            registration_timeout_ms: settings.i64("initial.broker.registration.timeout.ms"),
+            registration_timeout_ms: settings
+                .get(setting!("initial.broker.registration.timeout.ms").long()),
             offers: Default::default(),
             usage_requests: Default::default(),
         },
@@ -139,7 +140,8 @@ pub(super) fn assemble(
             damaged: isr_checks,
         },
     );
-    let fetch_sessions = settings.i32("max.incremental.fetch.session.cache.slots").max(1) as usize;
+    let fetch_sessions =
+        settings.get(setting!("max.incremental.fetch.session.cache.slots")).max(1) as usize;
     let broker = Arc::new(Broker {
         build,
         options: Options::new(&settings, cluster_id, guard),
@@ -156,8 +158,8 @@ pub(super) fn assemble(
         producer_ids,
         metrics,
         memory: Memory::new(
-            usize::try_from(settings.i64("queued.max.request.bytes")).ok(),
-            bytes(&settings, "janus.queued.max.response.bytes"),
+            usize::try_from(settings.get(setting!("queued.max.request.bytes"))).ok(),
+            bytes(&settings, setting!("janus.queued.max.response.bytes")),
         ),
         settings,
     });
@@ -189,8 +191,8 @@ pub(super) fn assemble(
         isr_changes: IsrChanges {
             options: IsrOptions {
                 me,
-                lag_max_ms: settings.i64("replica.lag.time.max.ms"),
-                fetch_wait_max_ms: settings.i32("replica.fetch.wait.max.ms").into(),
+                lag_max_ms: settings.get(setting!("replica.lag.time.max.ms")),
+                fetch_wait_max_ms: settings.get(setting!("replica.fetch.wait.max.ms")).into(),
             },
             replicas: broker.replicas.clone(),
             images: broker.membership.images.clone(),
@@ -202,11 +204,17 @@ pub(super) fn assemble(
         },
         maintenance: Maintenance {
             options: MaintenanceOptions {
-                checkpoint_interval: interval(settings, "log.flush.offset.checkpoint.interval.ms")
-                    .min(interval(settings, "log.flush.start.offset.checkpoint.interval.ms"))
-                    .min(interval(settings, "replica.high.watermark.checkpoint.interval.ms")),
-                retention_interval: interval(settings, "log.retention.check.interval.ms"),
-                rest_ms: settings.i64("janus.log.rest.ms"),
+                checkpoint_interval: interval(
+                    settings,
+                    setting!("log.flush.offset.checkpoint.interval.ms").long(),
+                )
+                .min(interval(
+                    settings,
+                    setting!("log.flush.start.offset.checkpoint.interval.ms").long(),
+                ))
+                .min(interval(settings, setting!("replica.high.watermark.checkpoint.interval.ms"))),
+                retention_interval: interval(settings, setting!("log.retention.check.interval.ms")),
+                rest_ms: settings.get(setting!("janus.log.rest.ms")),
             },
             replicas: broker.replicas.clone(),
         },
@@ -227,14 +235,15 @@ fn log_manager(
     last_store: Option<Uuid>,
     host: Host,
 ) -> LogManager {
-    let tail_bytes = bytes(settings, "janus.log.tail.cache.bytes");
+    let tail_bytes = bytes(settings, setting!("janus.log.tail.cache.bytes"));
     let options = LogManagerOptions {
         me: settings.node_id(),
         last_store,
         shared: Shared::on_host(host, tail_bytes, Descriptors::of_process().segment_files),
-        threads_per_directory: settings.i32("num.recovery.threads.per.data.dir").max(1) as usize,
+        threads_per_directory: settings.get(setting!("num.recovery.threads.per.data.dir")).max(1)
+            as usize,
     };
-    let reserved_bytes = settings.i64("janus.log.dir.reserved.bytes").unsigned_abs();
+    let reserved_bytes = settings.get(setting!("janus.log.dir.reserved.bytes")).unsigned_abs();
     LogManager::new(options, Directories::new(directories, offline, host, reserved_bytes))
 }
 
@@ -248,25 +257,25 @@ fn fetcher_options(
         peer,
         images: membership.images.clone(),
         broker_epoch: membership.broker_epoch.clone(),
-        wait_max_ms: settings.i32("replica.fetch.wait.max.ms"),
-        min_bytes: settings.i32("replica.fetch.min.bytes"),
-        partition_bytes_max: settings.i32("replica.fetch.max.bytes"),
-        response_bytes_max: settings.i32("replica.fetch.response.max.bytes"),
+        wait_max_ms: settings.get(setting!("replica.fetch.wait.max.ms")),
+        min_bytes: settings.get(setting!("replica.fetch.min.bytes")),
+        partition_bytes_max: settings.get(setting!("replica.fetch.max.bytes")),
+        response_bytes_max: settings.get(setting!("replica.fetch.response.max.bytes")),
     }
 }
 
-fn bytes(settings: &Settings, key: &str) -> usize {
-    usize::try_from(settings.i64(key)).unwrap_or(usize::MAX)
+fn bytes(settings: &Settings, key: Setting<i64>) -> usize {
+    usize::try_from(settings.get(key)).unwrap_or(usize::MAX)
 }
 
-fn interval(settings: &Settings, key: &str) -> Duration {
-    Duration::from_millis(settings.i64(key).max(1) as u64)
+fn interval(settings: &Settings, key: Setting<i64>) -> Duration {
+    Duration::from_millis(settings.get(key).max(1) as u64)
 }
 
 /// The host:port of every controller, from either of Kafka's two keys. `janus.peer.address.map`
 /// overrides the addresses of voters by id. Bootstrap servers have no id and are used as given.
 fn controllers(settings: &Settings) -> Vec<String> {
-    let bootstrap = settings.list("controller.quorum.bootstrap.servers");
+    let bootstrap = settings.get(setting!("controller.quorum.bootstrap.servers"));
     let (voters, addresses) = (settings.voters(), settings.peer_addresses());
     let voters =
         voters.iter().map(|it| addresses.get(&it.id).cloned().unwrap_or_else(|| it.endpoint()));

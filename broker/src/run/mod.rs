@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::directory::DirectoryError;
-use config::{Role, Server};
+use config::{Role, Server, setting};
 use metadata::features::Build;
 use partition_log::Host;
 use startup::Security;
@@ -172,7 +172,7 @@ async fn disk_failed(broker: &Broker, path: Option<&Path>, reason: String) -> Ru
 /// to move leaderships away.
 async fn controlled_shutdown(broker: &Broker) {
     let has_no_controller = broker.membership.rejection.reply().is_some();
-    if has_no_controller || !broker.settings.bool("controlled.shutdown.enable") {
+    if has_no_controller || !broker.settings.get(setting!("controlled.shutdown.enable")) {
         return;
     }
     tracing::info!("controlled shutdown");

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use config::{Listener, Listeners, Settings};
+use config::{Listener, Listeners, Settings, setting};
 use tokio::net::TcpListener;
 
 use super::{RunError, failed};
@@ -29,7 +29,7 @@ impl Ports {
             listeners.push(bound);
         }
         let mut metrics = Vec::new();
-        for address in settings.list("janus.metrics.listener") {
+        for address in settings.get(setting!("janus.metrics.listener")) {
             let listener = TcpListener::bind(address).await;
             metrics
                 .push(listener.map_err(|error| failed(format!("cannot bind {address}: {error}")))?);

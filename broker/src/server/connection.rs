@@ -16,6 +16,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use config::setting;
 use kafka::ApiKey;
 use tls::{Handshake, Stream};
 use tokio::io::AsyncWrite;
@@ -349,8 +350,10 @@ impl Connection {
             Action::Respond(response) => Reply::Now(response),
             Action::Close => Reply::Nothing,
             Action::Reject(response) => {
-                let delay_ms =
-                    self.broker.settings.i64("connection.failed.authentication.delay.ms");
+                let delay_ms = self
+                    .broker
+                    .settings
+                    .get(setting!("connection.failed.authentication.delay.ms").long());
                 Reply::Later(Box::pin(async move {
                     tokio::time::sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
                     response

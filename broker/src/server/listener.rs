@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::SecurityProtocol;
+use config::{SecurityProtocol, setting};
 use security::Principal;
 use socket2::SockRef;
 use tls::{Handshake, Handshakes, Stream};
@@ -45,8 +45,9 @@ pub async fn bind(name: &str, addresses: &[SocketAddr]) -> io::Result<Bound> {
 pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<ConnectionQuota>) {
     let Bound { name, listener, .. } = bound;
     let metrics = broker.metrics.listener(&name);
-    let timeout =
-        Duration::from_millis(broker.settings.i64("janus.handshake.timeout.ms").unsigned_abs());
+    let timeout = Duration::from_millis(
+        broker.settings.get(setting!("janus.handshake.timeout.ms").long()).unsigned_abs(),
+    );
     let protocol =
         broker.network.config().listeners.get(&*name).map(|it| it.listener.security_protocol);
     let mut handshakes = match protocol {

@@ -18,7 +18,7 @@ mod verifier;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::Settings;
+use config::{Settings, setting};
 use futures::FutureExt;
 use kafka::ErrorCode;
 use metadata::TopicPartition;
@@ -108,13 +108,17 @@ impl Transactions {
 }
 
 fn config_of(settings: &Settings) -> Config {
-    let ms = |key| i64::from(settings.i32(key));
+    let ms = |key| i64::from(settings.get(key));
     Config {
-        max_timeout_ms: settings.i32("transaction.max.timeout.ms"),
-        id_expiration_ms: ms("transactional.id.expiration.ms"),
-        expiration_interval_ms: ms("transaction.remove.expired.transaction.cleanup.interval.ms"),
-        queue_timeout_ms: ms("add.partitions.to.txn.retry.backoff.max.ms"),
-        state_bytes_max: usize::try_from(settings.i64("janus.transaction.state.max.bytes"))
-            .unwrap_or(usize::MAX),
+        max_timeout_ms: settings.get(setting!("transaction.max.timeout.ms")),
+        id_expiration_ms: ms(setting!("transactional.id.expiration.ms")),
+        expiration_interval_ms: ms(setting!(
+            "transaction.remove.expired.transaction.cleanup.interval.ms"
+        )),
+        queue_timeout_ms: ms(setting!("add.partitions.to.txn.retry.backoff.max.ms")),
+        state_bytes_max: usize::try_from(
+            settings.get(setting!("janus.transaction.state.max.bytes")),
+        )
+        .unwrap_or(usize::MAX),
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use config::Settings;
+use config::{Setting, Settings, setting};
 use metadata::features::TRANSACTIONS;
 use metadata::{ClusterImage, Partition};
 
@@ -26,20 +26,26 @@ pub fn state_topic(settings: &Settings) -> (i32, i16, BTreeMap<String, String>) 
     // Cap the default replication factor at that of the offsets topic, and the default minimum ISR
     // at the result. A small cluster that was set up without transactions will have lowered only
     // the offsets topic's factor.
-    let capped = |key, cap: i32| {
-        if settings.is_set(key) { settings.i32(key) } else { settings.i32(key).min(cap) }
+    let capped = |key: Setting<i32>, cap: i32| {
+        if settings.is_set(key) { settings.get(key) } else { settings.get(key).min(cap) }
     };
     let factor = capped(
-        "transaction.state.log.replication.factor",
-        settings.i32("offsets.topic.replication.factor"),
+        setting!("transaction.state.log.replication.factor"),
+        settings.get(setting!("offsets.topic.replication.factor")),
     );
     let configs = [
         ("cleanup.policy", "compact".to_owned()),
         ("compression.type", "uncompressed".to_owned()),
-        ("min.insync.replicas", capped("transaction.state.log.min.isr", factor).to_string()),
-        ("segment.bytes", settings.i32("transaction.state.log.segment.bytes").to_string()),
+        (
+            "min.insync.replicas",
+            capped(setting!("transaction.state.log.min.isr"), factor).to_string(),
+        ),
+        (
+            "segment.bytes",
+            settings.get(setting!("transaction.state.log.segment.bytes")).to_string(),
+        ),
         ("unclean.leader.election.enable", "false".to_owned()),
     ];
     let configs = configs.map(|(key, value)| (key.to_owned(), value)).into();
-    (settings.i32("transaction.state.log.num.partitions"), factor as i16, configs)
+    (settings.get(setting!("transaction.state.log.num.partitions")), factor as i16, configs)
 }

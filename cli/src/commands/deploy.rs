@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use cluster::Mode;
 use cluster::deploy::{Changes, Deployment, Wanted};
+use config::setting;
 use serde_json::json;
 
 use crate::arguments::Common;
@@ -163,8 +164,9 @@ impl Directories {
         let settings = cluster::format::load(&self.config)?;
         let data = cluster::format::directories(&settings);
         let mut paths = Vec::from_iter(data.iter().map(|it| it.display().to_string()));
-        paths
-            .extend(settings.string("janus.log.dir").filter(|it| !it.is_empty()).map(String::from));
+        paths.extend(
+            settings.get(setting!("janus.log.dir")).filter(|it| !it.is_empty()).map(String::from),
+        );
         Ok(common.output().say(&paths, || paths.join("\n"))?)
     }
 }

@@ -8,6 +8,7 @@ use cluster::format::{directories, format_directory, load, random_cluster_id};
 use cluster::set_in_text;
 use config::address::VoterAddress;
 use config::directory::{ClusterId, DirectoryError};
+use config::setting;
 use metadata::features::{JANUS_VERSION, SECURITY};
 
 use crate::Usage;
@@ -128,7 +129,7 @@ fn write_voters(config: &Path, controllers: &str) -> Result<()> {
     };
     let voters = controllers.split(',').map(parse).collect::<Result<Vec<_>, _>>()?;
     let settings = load(config)?;
-    let known = settings.list(VOTERS).join(",");
+    let known = settings.get(setting!(VOTERS)).join(",");
     if settings.voters() == voters {
         return Ok(());
     }

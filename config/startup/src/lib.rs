@@ -11,7 +11,7 @@ mod zookeeper;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use config::{Role, Server, Settings};
+use config::{Role, Server, Settings, setting};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use telemetry::{LogFormat, Logging};
 
@@ -56,13 +56,16 @@ fn raise_open_file_limit() {
 }
 
 fn logging(role: Role, settings: &Settings) -> Logging {
-    let json = settings.str("janus.log.format") == "json";
+    let json = settings.get(setting!("janus.log.format")) == "json";
     let role = if role == Role::Broker { "broker" } else { "controller" };
     Logging {
         format: if json { LogFormat::Json } else { LogFormat::Text },
-        directory: settings.string("janus.log.dir").filter(|it| !it.is_empty()).map(Into::into),
+        directory: settings
+            .get(setting!("janus.log.dir"))
+            .filter(|it| !it.is_empty())
+            .map(Into::into),
         name: format!("{role}-{}.log", settings.node_id()),
-        file_bytes_max: settings.i64("janus.log.file.bytes").unsigned_abs(),
-        files: settings.i32("janus.log.files").unsigned_abs(),
+        file_bytes_max: settings.get(setting!("janus.log.file.bytes")).unsigned_abs(),
+        files: settings.get(setting!("janus.log.files")).unsigned_abs(),
     }
 }

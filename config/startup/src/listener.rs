@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use authentication::server::Verifier;
 use authentication::{MappingRules, Mechanism, Properties, jaas, oauth};
-use config::{ConfigError, Listener, SecurityProtocol, Settings};
+use config::{ConfigError, Listener, SecurityProtocol, Settings, setting};
 use tls::Acceptor;
 
 use crate::jwks::KeyRefresh;
@@ -51,8 +51,8 @@ impl ListenerSecurity {
             loaded.mapping_rules = Some(rules.map_err(|error| scope.sasl_error(error))?);
         }
         if protocol.has_sasl() {
-            let key = "delegation.token.secret.key";
-            if settings.string(key).is_some_and(|it| !it.is_empty()) {
+            let key = setting!("delegation.token.secret.key");
+            if settings.get(key).is_some_and(|it| !it.is_empty()) {
                 return Err(scope.error(
                     key,
                     "delegation tokens are not supported",

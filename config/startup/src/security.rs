@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use authentication::client::Login;
 use authentication::{Mechanism, UnsupportedMechanism, jaas};
-use config::{ConfigError, ConfigErrors, Listener, METRICS_LISTENER, Role, Server, Settings};
+use config::{
+    ConfigError, ConfigErrors, Listener, METRICS_LISTENER, Role, Server, Settings, setting,
+};
 use grpc::auth::Secret;
 use tls::{Acceptor, Connector, Trial};
 use tokio::net::TcpListener;
@@ -40,7 +42,7 @@ impl Security {
     /// Reads every file but those of a broker's listeners, for which there is [`Security::listener`].
     pub fn load(role: Role, server: &Server) -> Result<Self, ConfigErrors> {
         let Server { settings, listeners } = server;
-        let interval = settings.i64("janus.security.reload.interval.ms").unsigned_abs();
+        let interval = settings.get(setting!("janus.security.reload.interval.ms")).unsigned_abs();
         let reloader = Reloader::new(Duration::from_millis(interval));
         let jaas = read_jaas_file(settings)?;
         let mut security = Self {
@@ -51,7 +53,7 @@ impl Security {
             ..Self::default()
         };
         security.load_controllers(role, server)?;
-        if settings.bool("janus.metrics.ssl.enable") {
+        if settings.get(setting!("janus.metrics.ssl.enable")) {
             let acceptor =
                 Scope::new(settings, METRICS_LISTENER, None).own_client_auth().acceptor()?;
             security.reloader.watch(METRICS_LISTENER, acceptor.stores(), None);
@@ -134,7 +136,7 @@ impl Security {
             self.reloader.watch("controller-client", connector.stores(), Some(trial));
             self.controllers.connector = Some(connector);
         }
-        let is_optional = settings.bool("janus.controller.ssl.optional");
+        let is_optional = settings.get(setting!("janus.controller.ssl.optional"));
         if role == Role::Controller && (protocol.has_tls() || is_optional) {
             let acceptor = scope.acceptor()?;
             self.reloader.watch(name, acceptor.stores(), Some(Trial::ClientAndServer));
@@ -160,12 +162,15 @@ impl Security {
             self.reloader.watch("broker-client", connector.stores(), Some(Trial::ClientAndServer));
             self.inter_broker_tls = Some(connector);
         }
-        let secret_suffices = self.secret.is_some() && !settings.is_set(INTER_BROKER_MECHANISM);
+        let secret_suffices =
+            self.secret.is_some() && !settings.is_set(setting!(INTER_BROKER_MECHANISM));
         if !listener.security_protocol.has_sasl() || secret_suffices {
             return Ok(());
         }
-        let mechanism =
-            settings.str(INTER_BROKER_MECHANISM).parse::<Mechanism>().map_err(|error| {
+        let mechanism = settings
+            .get(setting!(INTER_BROKER_MECHANISM))
+            .parse::<Mechanism>()
+            .map_err(|error| {
                 let suggestion = format!(
                     "{}, or leave it unset and set {SECRET_FILE}",
                     UnsupportedMechanism::SUGGESTION
@@ -194,7 +199,7 @@ impl Security {
 }
 
 fn read_secret(settings: &Settings, reloader: &Reloader) -> Result<Option<Secret>, ConfigError> {
-    let Some(path) = settings.string(SECRET_FILE).filter(|path| !path.is_empty()) else {
+    let Some(path) = settings.get(setting!(SECRET_FILE)).filter(|path| !path.is_empty()) else {
         return Ok(None);
     };
     let secret = Secret::read(path.as_ref()).map_err(|error| {
@@ -205,8 +210,8 @@ fn read_secret(settings: &Settings, reloader: &Reloader) -> Result<Option<Secret
         )
     })?;
     reloader.watch_secret(&secret, path.into());
-    let key = "janus.cluster.secret.optional";
-    if !settings.bool(key) {
+    let key = setting!("janus.cluster.secret.optional");
+    if !settings.get(key) {
         return Ok(Some(secret));
     }
     if settings.authorizer().is_some() {
@@ -221,7 +226,7 @@ fn read_secret(settings: &Settings, reloader: &Reloader) -> Result<Option<Secret
 }
 
 fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
-    let Some(path) = settings.string(JAAS_FILE).filter(|path| !path.is_empty()) else {
+    let Some(path) = settings.get(setting!(JAAS_FILE)).filter(|path| !path.is_empty()) else {
         return Ok(jaas::File::new());
     };
     let invalid = |reason: String| {
@@ -237,7 +242,7 @@ fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
     let text = text::read(path).map_err(|it| invalid(it.error.to_string()))?;
     let file = jaas::parse_file(&text).map_err(|error| invalid(error.to_string()))?;
     // Java would expand it. Taken literally, the reference itself would become a password.
-    let zookeeper = settings.str("janus.zookeeper.sasl.jaas.section");
+    let zookeeper = settings.get(setting!("janus.zookeeper.sasl.jaas.section"));
     let sections =
         file.iter().filter(|(name, _)| name.ends_with("KafkaServer") || *name == zookeeper);
     let mut options = sections.flat_map(|(_, entries)| entries).flat_map(|entry| &entry.options);

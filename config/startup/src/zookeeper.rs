@@ -1,7 +1,7 @@
 //! Loads the credentials for ZooKeeper.
 
 use authentication::jaas;
-use config::{ConfigError, Settings};
+use config::{ConfigError, Settings, setting};
 use tls::{Connector, ZooKeeperSecurity};
 
 use crate::reload::Reloader;
@@ -13,12 +13,14 @@ pub(crate) fn load(
     file: &jaas::File,
     reloader: &Reloader,
 ) -> Result<ZooKeeperSecurity, ConfigError> {
-    let tls =
-        settings.bool("zookeeper.ssl.client.enable").then(|| connector(settings)).transpose()?;
+    let tls = settings
+        .get(setting!("zookeeper.ssl.client.enable"))
+        .then(|| connector(settings))
+        .transpose()?;
     if let Some(tls) = &tls {
         reloader.watch("zookeeper-client", tls.stores(), None);
     }
-    let (login, set_acl) = (login(settings, file)?, settings.bool("zookeeper.set.acl"));
+    let (login, set_acl) = (login(settings, file)?, settings.get(setting!("zookeeper.set.acl")));
     if set_acl && login.is_none() && tls.as_ref().is_none_or(|tls| tls.stores().chain().is_empty())
     {
         let suggestion = format!(
@@ -31,15 +33,16 @@ pub(crate) fn load(
             &suggestion,
         ));
     }
-    let dedicated_connect = settings.string("janus.zookeeper.dedicated.connect").map(String::from);
+    let dedicated_connect =
+        settings.get(setting!("janus.zookeeper.dedicated.connect")).map(String::from);
     Ok(ZooKeeperSecurity { tls, login, set_acl, dedicated_connect })
 }
 
 fn login(settings: &Settings, file: &jaas::File) -> Result<Option<(String, String)>, ConfigError> {
     let suggestion = "for ZooKeeper, use org.apache.zookeeper.server.auth.DigestLoginModule with username and password";
-    let section = file.get(settings.str("janus.zookeeper.sasl.jaas.section"));
+    let section = file.get(settings.get(setting!("janus.zookeeper.sasl.jaas.section")));
     let (key, entry) = match (
-        settings.string(JAAS_CONFIG).filter(|it| !it.is_empty()),
+        settings.get(setting!(JAAS_CONFIG)).filter(|it| !it.is_empty()),
         section.and_then(|it| it.first()),
     ) {
         (Some(text), _) => (JAAS_CONFIG, jaas::parse_entry(text)),
@@ -55,15 +58,15 @@ fn login(settings: &Settings, file: &jaas::File) -> Result<Option<(String, Strin
 }
 
 fn connector(settings: &Settings) -> Result<Connector, ConfigError> {
-    let protocols = settings.list("zookeeper.ssl.enabled.protocols");
+    let protocols = settings.get(setting!("zookeeper.ssl.enabled.protocols"));
     let unsupported = [
         (
             "endpoint.identification.algorithm",
-            settings.str("zookeeper.ssl.endpoint.identification.algorithm").is_empty(),
+            settings.get(setting!("zookeeper.ssl.endpoint.identification.algorithm")).is_empty(),
         ),
-        ("crl.enable", settings.bool("zookeeper.ssl.crl.enable")),
-        ("ocsp.enable", settings.bool("zookeeper.ssl.ocsp.enable")),
-        ("cipher.suites", !settings.list("zookeeper.ssl.cipher.suites").is_empty()),
+        ("crl.enable", settings.get(setting!("zookeeper.ssl.crl.enable"))),
+        ("ocsp.enable", settings.get(setting!("zookeeper.ssl.ocsp.enable"))),
+        ("cipher.suites", !settings.get(setting!("zookeeper.ssl.cipher.suites")).is_empty()),
         ("enabled.protocols", !protocols.is_empty() && !protocols.contains(&"TLSv1.2")),
     ];
     if let Some((name, _)) = unsupported.into_iter().find(|(_, is_set)| *is_set) {
@@ -81,9 +84,9 @@ fn connector(settings: &Settings) -> Result<Connector, ConfigError> {
         "ssl.truststore.location",
         "ssl.truststore.password",
     ];
-    let properties = keys
-        .into_iter()
-        .filter_map(|key| Some((key.into(), settings.string(&format!("zookeeper.{key}"))?.into())));
+    let properties = keys.into_iter().filter_map(|key| {
+        Some((key.into(), settings.text_by_name(&format!("zookeeper.{key}"))?.into()))
+    });
     Connector::new(&properties.collect()).map_err(|it| {
         let key = format!("zookeeper.{}", it.key.replace("key.password", "keystore.password"));
         error(settings, &key, &it.reason, it.suggestion)

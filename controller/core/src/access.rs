@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use config::Settings;
+use config::{Settings, setting};
 use grpc::ForwardedClient;
 use grpc::auth::{Peer, Role};
 use metadata::control::TopicSelector;
@@ -31,9 +31,9 @@ pub struct AccessOptions {
 
 impl AccessOptions {
     pub fn new(settings: &Settings) -> Self {
-        let setting = |key| u64::from(settings.i32(key).unsigned_abs());
-        let seconds = setting("controller.quota.window.num")
-            * setting("controller.quota.window.size.seconds");
+        let read = |key| u64::from(settings.get(key).unsigned_abs());
+        let seconds = read(setting!("controller.quota.window.num"))
+            * read(setting!("controller.quota.window.size.seconds"));
         Self {
             authorizer: settings.authorizer(),
             mutation_burst: Duration::from_secs(seconds),

@@ -8,7 +8,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use config::{Role, Settings, Source, Usage, parse_host_port, server_key};
+use config::typed::List;
+use config::{Key, Role, Setting, Settings, Source, Usage, parse_host_port, setting};
 
 use crate::quorum::InitialQuorum;
 
@@ -16,10 +17,10 @@ use crate::quorum::InitialQuorum;
 const CONTROLLER_PORT: u16 = 9093;
 const INTER_BROKER: &str = "inter.broker.listener.name";
 /// What internal topics have in the sample files of Kafka, with which some images begin.
-const ONE_REPLICA: [&str; 3] = [
-    "offsets.topic.replication.factor",
-    "transaction.state.log.replication.factor",
-    "transaction.state.log.min.isr",
+const ONE_REPLICA: [Setting<i32>; 3] = [
+    setting!("offsets.topic.replication.factor"),
+    setting!("transaction.state.log.replication.factor"),
+    setting!("transaction.state.log.min.isr"),
 ];
 
 /// What is known about a container beside its settings.
@@ -82,14 +83,14 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
     let roles = roles(settings, facts.role);
     let both = roles.len() == 2;
     // One controller may serve many brokers; their internal topics have more replicas then.
-    let single = settings.i32(ONE_REPLICA[0]) == 1 || container.fills_in(ONE_REPLICA[0]);
+    let single = settings.get(ONE_REPLICA[0]) == 1 || container.fills_in(ONE_REPLICA[0]);
     let expects_controllers = facts.initial_quorum == InitialQuorum::Standalone
-        && settings.list("controller.quorum.bootstrap.servers").len() > 1;
+        && settings.get(setting!("controller.quorum.bootstrap.servers")).len() > 1;
     let is_only_voter = container.voters().len() == 1 && !expects_controllers;
     let alone = both && !container.zookeeper && is_only_voter && single;
     let trust = match () {
-        () if has(settings, "janus.cluster.secret.file") => Trust::Given,
-        () if settings.bool("janus.insecure") => Trust::Given,
+        () if has(settings, setting!("janus.cluster.secret.file")) => Trust::Given,
+        () if settings.get(setting!("janus.insecure")) => Trust::Given,
         () if alone => Trust::OwnSecret,
         // Kafka has no controller port in this mode, so an open one would be a surprise. The servers ask for a secret.
         () if container.zookeeper && container.has_secured_listener() => Trust::Given,
@@ -100,8 +101,8 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
             Role::Broker => container.broker(both),
             Role::Controller => container.controller(),
         };
-        let unset = ONE_REPLICA.into_iter().filter(|key| container.fills_in(key));
-        program.settings.extend(unset.map(|key| (key, "1".to_owned())));
+        let unset = ONE_REPLICA.into_iter().filter(|key| container.fills_in(*key));
+        program.settings.extend(unset.map(|key| (key.name(), "1".to_owned())));
         program
     };
     Plan { programs: roles.into_iter().map(program).collect(), trust }
@@ -112,7 +113,7 @@ fn roles(settings: &Settings, command: Option<Role>) -> Vec<Role> {
     if let Some(role) = command {
         return vec![role];
     }
-    match settings.list("process.roles")[..] {
+    match settings.get(setting!("process.roles"))[..] {
         ["broker"] => vec![Role::Broker],
         ["controller"] => vec![Role::Controller],
         // Brokers on ZooKeeper name no role: each of them can be the controller.
@@ -136,18 +137,19 @@ struct Container<'a> {
 
 impl<'a> Container<'a> {
     fn new(settings: &'a Settings, facts: &'a Facts) -> Self {
-        let advertised = endpoints(settings, "advertised.listeners");
-        let listeners = match settings.is_set("listeners") || advertised.is_empty() {
-            true => endpoints(settings, "listeners"),
+        let advertised = endpoints(settings, setting!("advertised.listeners"));
+        let listeners = match settings.is_set(setting!("listeners")) || advertised.is_empty() {
+            true => endpoints(settings, setting!("listeners").allow_static()),
             // As the images of Apache and Confluent do it: the same ports, on every interface.
             false => {
                 advertised.iter().map(|it| Endpoint { host: String::new(), ..it.clone() }).collect()
             }
         };
-        let names = settings.list("controller.listener.names");
+        let names = settings.get(setting!("controller.listener.names"));
         let name = names.first().unwrap_or(&"CONTROLLER").to_uppercase();
         let control = listeners.iter().find(|it| it.name == name).cloned().unwrap_or_else(|| {
-            let voter = voter(settings.list("controller.quorum.voters"), settings.node_id());
+            let voter =
+                voter(settings.get(setting!("controller.quorum.voters")), settings.node_id());
             let taken = |port: &u16| listeners.iter().any(|it| it.port == *port);
             let free = (CONTROLLER_PORT..=u16::MAX).find(|port| !taken(port));
             let port = voter.map(|(_, port)| port).or(free).unwrap_or(CONTROLLER_PORT);
@@ -155,7 +157,7 @@ impl<'a> Container<'a> {
         });
         Self {
             untouched: settings.effective().all(|(_, _, source)| source == Source::Override),
-            zookeeper: has(settings, "zookeeper.connect"),
+            zookeeper: has(settings, setting!("zookeeper.connect")),
             settings,
             facts,
             listeners,
@@ -165,13 +167,16 @@ impl<'a> Container<'a> {
     }
 
     /// Whether the images of Kafka set this key of internal topics to 1.
-    fn fills_in(&self, key: &str) -> bool {
-        let is_used = server_key(key).is_some_and(|key| key.usage == Usage::Used);
+    fn fills_in(&self, key: Setting<i32>) -> bool {
+        let is_used = <&Key>::from(key).usage == Usage::Used;
         (self.untouched || self.facts.bitnami) && !self.settings.is_set(key) && is_used
     }
 
     fn has_secured_listener(&self) -> bool {
-        let map = self.settings.str("listener.security.protocol.map").to_uppercase();
+        let map = self
+            .settings
+            .get(setting!("listener.security.protocol.map").allow_static())
+            .to_uppercase();
         map.split(',').filter_map(|entry| entry.split_once(':')).any(|(name, protocol)| {
             protocol.trim() != "PLAINTEXT" && self.listeners.iter().any(|it| it.name == name.trim())
         })
@@ -179,7 +184,7 @@ impl<'a> Container<'a> {
 
     fn broker(&self, both: bool) -> Program {
         let mut settings = vec![("process.roles", "broker".to_owned())];
-        if !self.settings.is_set("listeners") {
+        if !self.settings.is_set(setting!("listeners")) {
             settings.push(("listeners", join(&self.listeners)));
         }
         if self.untouched {
@@ -191,7 +196,9 @@ impl<'a> Container<'a> {
             let host = specific(&self.control.host).unwrap_or("127.0.0.1");
             settings.push((known[0], format!("{host}:{}", self.control.port)));
         }
-        let data = match self.settings.is_set("log.dirs") || self.settings.is_set("log.dir") {
+        let data = match self.settings.is_set(setting!("log.dirs"))
+            || self.settings.is_set(setting!("log.dir"))
+        {
             true => self.settings.log_dirs(),
             false => vec![self.facts.data.clone()],
         };
@@ -207,21 +214,21 @@ impl<'a> Container<'a> {
             ("listeners", self.control.to_string()),
             ("advertised.listeners", advertised.to_string()),
         ];
-        if !has(self.settings, INTER_BROKER) {
+        if !has(self.settings, setting!(INTER_BROKER)) {
             // Controllers look there whether a broker is alive, and Janus's guess would be the first listener.
             settings.push((INTER_BROKER, self.inter_broker().to_owned()));
         }
-        let map = "listener.security.protocol.map";
-        let (protocols, name) = (self.settings.str(map), &self.control.name);
+        let map = setting!("listener.security.protocol.map").allow_static();
+        let (protocols, name) = (self.settings.get(map), &self.control.name);
         if self.settings.is_set(map) && !protocols.to_uppercase().contains(&format!("{name}:")) {
-            settings.push((map, format!("{protocols},{name}:PLAINTEXT")));
+            settings.push((map.name(), format!("{protocols},{name}:PLAINTEXT")));
         }
         let voters = "controller.quorum.voters";
         let founders = self.voters().join(",");
         if !self.zookeeper && !has(self.settings, voters) && !founders.is_empty() {
             settings.push((voters, founders));
         }
-        let data = match self.settings.string("metadata.log.dir") {
+        let data = match self.settings.get(setting!("metadata.log.dir")) {
             Some(directory) => vec![directory.into()],
             None => self.broker(false).data.into_iter().take(1).collect(),
         };
@@ -230,14 +237,14 @@ impl<'a> Container<'a> {
 
     /// The name of the listener on which brokers reach each other, by Kafka's rule.
     fn inter_broker(&self) -> &str {
-        let name = self.settings.string(INTER_BROKER).filter(|name| !name.is_empty());
-        name.unwrap_or_else(|| self.settings.str("security.inter.broker.protocol"))
+        let name = self.settings.get(setting!(INTER_BROKER)).filter(|name| !name.is_empty());
+        name.unwrap_or_else(|| self.settings.get(setting!("security.inter.broker.protocol")))
     }
 
     /// Where others reach this controller: as the voters call it, else where brokers reach the broker.
     fn advertised_control(&self) -> Endpoint {
         let founders = if self.zookeeper { Vec::new() } else { self.voters() };
-        let mut voters = self.settings.list("controller.quorum.voters");
+        let mut voters = self.settings.get(setting!("controller.quorum.voters"));
         voters.extend(founders.iter().map(String::as_str));
         if let Some((host, port)) = voter(voters, self.settings.node_id()) {
             return Endpoint { name: self.control.name.clone(), host, port };
@@ -261,13 +268,16 @@ impl<'a> Container<'a> {
 
     /// Who founds the quorum, from whichever variable says it. Without any, this container does.
     fn voters(&self) -> Vec<String> {
-        let list = |key| self.settings.list(key).into_iter().map(str::to_owned).collect();
-        let given: Vec<String> = list("controller.quorum.voters");
+        let list = |key| self.settings.get(key).into_iter().map(str::to_owned).collect();
+        let given: Vec<String> = list(setting!("controller.quorum.voters"));
         if !given.is_empty() {
             return given;
         }
         let id = self.settings.node_id();
-        match (&self.facts.initial_quorum, &list("controller.quorum.bootstrap.servers")[..]) {
+        match (
+            &self.facts.initial_quorum,
+            &list(setting!("controller.quorum.bootstrap.servers"))[..],
+        ) {
             (InitialQuorum::Voters(voters), _) => voters.clone(),
             (InitialQuorum::Join, _) => Vec::new(),
             (_, []) => vec![format!("{id}@localhost:{}", self.control.port)],
@@ -290,21 +300,21 @@ fn voter(voters: Vec<&str>, id: i32) -> Option<(String, u16)> {
     parse_host_port(mine?.1).map(|(host, port)| (host.to_owned(), port))
 }
 
-fn endpoints(settings: &Settings, key: &str) -> Vec<Endpoint> {
+fn endpoints(settings: &Settings, key: Setting<List>) -> Vec<Endpoint> {
     let parse = |text: &str| {
         let (name, address) = text.split_once("://")?;
         let (host, port) = parse_host_port(address)?;
         Some(Endpoint { name: name.to_uppercase(), host: host.to_owned(), port })
     };
-    settings.list(key).into_iter().filter_map(parse).collect()
+    settings.get(key).into_iter().filter_map(parse).collect()
 }
 
 fn join(endpoints: &[Endpoint]) -> String {
     endpoints.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn has(settings: &Settings, key: &str) -> bool {
-    settings.string(key).is_some_and(|value| !value.is_empty())
+fn has(settings: &Settings, key: impl Into<&'static Key>) -> bool {
+    settings.text(key).is_some_and(|value| !value.is_empty())
 }
 
 /// A host that stands for one interface, not for all of them.

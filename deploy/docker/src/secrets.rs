@@ -44,6 +44,8 @@ pub fn translate(
 mod tests {
     use std::fs;
 
+    use config::setting;
+
     use super::*;
 
     #[test]
@@ -60,8 +62,8 @@ mod tests {
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
         let variables = translate(variables, directory.path()).unwrap();
         let settings = config::Settings::load(&file, &[], variables.into_iter()).unwrap();
-        assert_eq!(settings.string("ssl.key.password"), Some(r"a\user\"));
-        assert_eq!(settings.string("broker.rack"), Some(r"a\b"));
+        assert_eq!(settings.get(setting!("ssl.key.password").allow_static()), Some(r"a\user\"));
+        assert_eq!(settings.get(setting!("broker.rack")), Some(r"a\b"));
         assert!(settings.warnings().is_empty(), "{:?}", settings.warnings());
     }
 

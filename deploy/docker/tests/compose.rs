@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use config::{Role, Server, Settings};
+use config::{Role, Server, Settings, setting};
 use container::plan::{Facts, Plan, Trust, plan};
 use container::quorum::{FORMAT_ARGUMENTS, InitialQuorum};
 use serde_yaml_ng::Value;
@@ -104,7 +104,7 @@ fn our_own_files_set_only_what_has_an_effect() {
             let listener = &servers[0].listeners.listeners[0];
             assert_eq!(listener.advertised_host, name);
             let ensemble = role == Role::Controller && files.len() == 2;
-            assert_eq!(settings.string("zookeeper.connect").is_some(), ensemble, "{name}");
+            assert_eq!(settings.get(setting!("zookeeper.connect")).is_some(), ensemble, "{name}");
         }
     }
 }
@@ -122,7 +122,7 @@ fn a_file_for_bitnamis_image_starts_both_programs() {
         let names: Vec<&str> = broker.listeners.listeners.iter().map(|it| &*it.name).collect();
         assert_eq!(names, ["PLAINTEXT", "EXTERNAL"]);
         assert_eq!(broker.listeners.inter_broker, "PLAINTEXT");
-        assert_eq!(broker.settings.i32("offsets.topic.replication.factor"), 3);
+        assert_eq!(broker.settings.get(setting!("offsets.topic.replication.factor")), 3);
     }
 }
 
@@ -144,7 +144,7 @@ fn brokers_on_zookeeper_bring_their_controllers_and_find_them() {
         let [controller, broker] = &servers[..] else { panic!("{name}") };
         let listener = &controller.listeners.listeners[0];
         assert_eq!((&*listener.name, &*listener.advertised_host), ("CONTROLLER", &*name));
-        let found = broker.settings.list("controller.quorum.bootstrap.servers");
+        let found = broker.settings.get(setting!("controller.quorum.bootstrap.servers"));
         assert_eq!(found, [format!("127.0.0.1:{}", listener.port)]);
         // As Confluent's image: the advertised ports, on every interface.
         let ports: Vec<u16> = broker.listeners.listeners.iter().map(|it| it.port).collect();
@@ -159,7 +159,7 @@ fn without_any_variable_there_is_a_server_for_this_machine() {
     assert_eq!(plan.trust, Trust::OwnSecret);
     let listener = &servers[1].listeners.listeners[0];
     assert_eq!((&*listener.advertised_host, listener.advertised_port), ("localhost", 9092));
-    assert_eq!(servers[1].settings.i32("offsets.topic.replication.factor"), 1);
+    assert_eq!(servers[1].settings.get(setting!("offsets.topic.replication.factor")), 1);
 }
 
 fn variables<const N: usize>(variables: [(&str, &str); N]) -> Variables {
@@ -240,7 +240,7 @@ fn the_format_arguments_choose_the_initial_voters() {
         }
         let (plan, servers) = start(variables);
         assert_eq!(plan.trust, Trust::Anybody, "other controllers must be able to join");
-        servers[0].settings.list("controller.quorum.voters").join(",")
+        servers[0].settings.get(setting!("controller.quorum.voters")).join(",")
     };
     assert_eq!(voters("", ""), "1@kafka-1:9093,2@kafka-2:9093,3@kafka-3:9093");
     assert_eq!(voters("--standalone", "kafka-1:9093,kafka-2:9093"), "2@kafka-2:9093");

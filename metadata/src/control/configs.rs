@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use config::{Settings, Type};
+use config::{DynamicSettings, Settings, Type};
 
 use super::election::{Rules, change};
 use super::state::{MIN_INSYNC_REPLICAS, State, UNCLEAN_LEADER_ELECTION};
@@ -236,7 +236,7 @@ fn json_len(text: &str) -> usize {
 
 /// The broker configuration that the controller knows: built-in defaults and cluster-wide dynamic
 /// defaults.
-fn brokers(state: State<'_>) -> Settings {
+fn brokers(state: State<'_>) -> DynamicSettings {
     let default = state.image.configs.get(&ConfigResource::BrokerDefault);
     let default = default.map(|it| (**it).clone()).unwrap_or_default();
     Settings::default().with_dynamic(&default, &BTreeMap::new())

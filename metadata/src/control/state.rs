@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::setting;
+
 use crate::{BrokerId, ClusterImage, ConfigResource, ControlError, Partition};
 
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
@@ -29,18 +31,18 @@ pub struct Defaults {
 impl Defaults {
     /// Reads the defaults from a controller's `server.properties`.
     pub fn new(settings: &config::Settings) -> Self {
-        let factor = settings.i32("default.replication.factor");
+        let factor = settings.get(setting!("default.replication.factor"));
         Self {
-            num_partitions: settings.i32("num.partitions"),
+            num_partitions: settings.get(setting!("num.partitions")),
             default_replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
-            min_insync_replicas: settings.i32(MIN_INSYNC_REPLICAS),
-            unclean_leader_election: settings.bool(UNCLEAN_LEADER_ELECTION),
+            min_insync_replicas: settings.get(setting!(MIN_INSYNC_REPLICAS).allow_static()),
+            unclean_leader_election: settings.get(setting!(UNCLEAN_LEADER_ELECTION).allow_static()),
             elr_enabled: true,
             healing: crate::healing::Options::new(settings),
-            delete_topic_enable: settings.bool("delete.topic.enable"),
+            delete_topic_enable: settings.get(setting!("delete.topic.enable")),
             reported: config::compared::of_controller(settings).into(),
             unclean_recovery_timeout: Duration::from_millis(
-                settings.i32("janus.unclean.recovery.timeout.ms").unsigned_abs().into(),
+                settings.get(setting!("janus.unclean.recovery.timeout.ms")).unsigned_abs().into(),
             ),
         }
     }

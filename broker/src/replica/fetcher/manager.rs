@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
-use config::Settings;
+use config::{DynamicSettings, setting};
 use metadata::BrokerId;
 use tokio::sync::mpsc;
 
@@ -45,9 +45,11 @@ impl Fetchers {
 
     /// Applies `num.replica.fetchers`. A partition moves to another fetcher only at its next leader
     /// epoch change, so that late responses to the old fetcher are rejected.
-    pub(in crate::replica) fn configure(&self, settings: &Settings) {
-        self.per_leader
-            .store(settings.i32("num.replica.fetchers").unsigned_abs(), Ordering::Relaxed);
+    pub(in crate::replica) fn configure(&self, settings: &DynamicSettings) {
+        self.per_leader.store(
+            settings.get(setting!("num.replica.fetchers")).unsigned_abs(),
+            Ordering::Relaxed,
+        );
     }
 
     /// Sends the changed assignments to the fetchers, in one message for each fetcher: a broker

@@ -449,7 +449,7 @@ fn settings(text: &str) -> config::Settings {
 
 fn configured(text: &str) -> Configured {
     let settings = settings(text);
-    let compared = config::compared::values(|key| settings.string(key));
+    let compared = config::compared::values(|key| settings.text_by_name(key));
     Configured { compared, controller_count: 3, ..Default::default() }
 }
 

@@ -12,7 +12,7 @@ use client::words::plural;
 use cluster::secure::write_private;
 use config::directory::{self, DirectoryError};
 use config::kafka_directory::{self, Identity, Owner};
-use config::{Role, Server, parse_host_port};
+use config::{Role, Server, parse_host_port, setting};
 use metadata_zookeeper::{Handover, ZooKeeperConfig, inspect_handover};
 use serde_json::json;
 use startup::Security;
@@ -177,7 +177,7 @@ impl Plan {
                 ports.extend(server.listeners.listeners.iter().map(|it| it.port));
                 findings.of_ensemble_for_janus(&handover, server.settings.authorizer().is_some());
                 let is_exposed = !handover.image.credentials.is_empty()
-                    && !server.settings.bool("zookeeper.set.acl");
+                    && !server.settings.get(setting!("zookeeper.set.acl"));
                 if is_exposed && translation.add(UNPROTECTED, "true") {
                     findings.warnings.push(format!(
                         "without zookeeper.set.acl, any ZooKeeper client can read the SCRAM credentials; \
@@ -399,7 +399,7 @@ async fn inspect(
     identity: Identity,
 ) -> Result<Handover> {
     let ignored = broker.get("janus.zookeeper.ignored.metadata").cloned().unwrap_or_default();
-    let connect = connect.or(server.settings.string("zookeeper.connect"));
+    let connect = connect.or(server.settings.get(setting!("zookeeper.connect")));
     let config = ZooKeeperConfig {
         connect: connect.ok_or_else(|| Usage::new("name the ensemble with --zookeeper"))?.into(),
         session_timeout_ms: ZOOKEEPER_TIMEOUT_MS,

@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Parser;
-use config::{Role, Settings};
+use config::{Role, Settings, setting};
 use container::plan::{Facts, Plan, Program, Trust, plan};
 use container::quorum::{self, InitialQuorum};
 use container::{embedded_zookeeper, secrets, supervisor, volume};
@@ -115,7 +115,7 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     };
     let mut settings = load(&overrides)?;
     let replaces_zookeeper = embedded_zookeeper::is_requested(
-        settings.string("zookeeper.connect").unwrap_or_default(),
+        settings.get(setting!("zookeeper.connect")).unwrap_or_default(),
         Path::new(embedded_zookeeper::MARKER),
         embedded_zookeeper::TIMEOUT,
     );

@@ -10,6 +10,7 @@ mod status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use config::setting;
 use mutants::Mutant;
 use uuid::Uuid;
 
@@ -32,9 +33,11 @@ pub struct Options {
 impl Options {
     pub fn new(settings: &config::Settings) -> Self {
         Self {
-            is_enabled: settings.bool(ENABLE),
-            is_in_maintenance: settings.bool(MAINTENANCE),
-            delay: Duration::from_millis(settings.i64(DELAY).unsigned_abs()),
+            is_enabled: settings.get(setting!(ENABLE).allow_static()),
+            is_in_maintenance: settings.get(setting!(MAINTENANCE).allow_static()),
+            delay: Duration::from_millis(
+                settings.get(setting!(DELAY).allow_static()).unsigned_abs(),
+            ),
         }
     }
 

@@ -1,0 +1,204 @@
+//! Typed references to server keys, which [`setting!`](crate::setting) looks up at compile time.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use crate::key::{elements, parse_bool};
+use crate::{Key, Type, Update, keys};
+
+/// The [`Setting`] with this name. Its type comes from the table of keys.
+///
+/// ```
+/// use config::{Settings, setting};
+/// let (settings, empty) = (Settings::default(), Default::default());
+/// assert_eq!(settings.get(setting!("num.partitions")), 1);
+/// assert_eq!(settings.get(setting!("broker.rack")), None);
+/// assert_eq!(settings.with_dynamic(&empty, &empty).get(setting!("num.io.threads")), 8);
+/// ```
+///
+/// An unknown name does not compile:
+///
+/// ```compile_fail
+/// config::Settings::default().get(config::setting!("num.partition"));
+/// ```
+///
+/// Nor does a wrong type:
+///
+/// ```compile_fail
+/// let _: bool = config::Settings::default().get(config::setting!("num.partitions"));
+/// ```
+///
+/// Nor does reading a dynamic key without the dynamic configuration:
+///
+/// ```compile_fail
+/// config::Settings::default().get(config::setting!("num.io.threads"));
+/// ```
+#[macro_export]
+macro_rules! setting {
+    ($name:expr) => {{
+        use $crate::typed::{Declared, ValueOf, is_dynamic};
+        const TABLE_ROW: &$crate::Key = $crate::typed::find($name);
+        type Value =
+            <Declared<{ TABLE_ROW.kind as u8 }, { TABLE_ROW.default.is_some() }> as ValueOf>::Value;
+        $crate::Setting::<Value, { is_dynamic(TABLE_ROW) }>::unchecked(TABLE_ROW)
+    }};
+}
+
+/// A server key whose values have type `T`. A `DYNAMIC` key can change while the server runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Setting<T, const DYNAMIC: bool = false> {
+    key: &'static Key,
+    value: PhantomData<T>,
+}
+
+/// A key that only [`DynamicSettings`](crate::DynamicSettings) can read.
+pub type DynamicSetting<T> = Setting<T, true>;
+
+impl<T: Value, const DYNAMIC: bool> Setting<T, DYNAMIC> {
+    #[doc(hidden)]
+    pub const fn unchecked(key: &'static Key) -> Self {
+        Self { key, value: PhantomData }
+    }
+
+    pub const fn name(self) -> &'static str {
+        self.key.name
+    }
+}
+
+impl<T: Value> DynamicSetting<T> {
+    /// Allows reading the key from any settings. It is for code that checks a configuration file,
+    /// or that applies dynamic values by itself.
+    pub const fn allow_static(self) -> Setting<T> {
+        Setting::unchecked(self.key)
+    }
+}
+
+impl<const DYNAMIC: bool> Setting<i32, DYNAMIC> {
+    /// Reads an INT as a LONG.
+    pub const fn long(self) -> Setting<i64, DYNAMIC> {
+        Setting::unchecked(self.key)
+    }
+}
+
+impl<T, const DYNAMIC: bool> From<Setting<T, DYNAMIC>> for &'static Key {
+    fn from(setting: Setting<T, DYNAMIC>) -> Self {
+        setting.key
+    }
+}
+
+impl<T, const DYNAMIC: bool> AsRef<str> for Setting<T, DYNAMIC> {
+    fn as_ref(&self) -> &str {
+        self.key.name
+    }
+}
+
+impl<T, const DYNAMIC: bool> fmt::Display for Setting<T, DYNAMIC> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.key.name)
+    }
+}
+
+/// The type of a setting. It is an `Option` if the key has no default.
+pub trait Value: Copy {
+    type Parsed<'a>;
+
+    /// Parses a value that [`Key::validate`] has accepted.
+    fn parse(text: Option<&str>) -> Self::Parsed<'_>;
+}
+
+/// A STRING, CLASS or PASSWORD.
+#[derive(Clone, Copy, Debug)]
+pub enum Text {}
+
+/// A LIST, which is empty if it is not set.
+#[derive(Clone, Copy, Debug)]
+pub enum List {}
+
+impl Value for List {
+    type Parsed<'a> = Vec<&'a str>;
+
+    fn parse(text: Option<&str>) -> Vec<&str> {
+        elements(text.unwrap_or_default()).collect()
+    }
+}
+
+impl<T: Value> Value for Option<T> {
+    type Parsed<'a> = Option<T::Parsed<'a>>;
+
+    fn parse(text: Option<&str>) -> Self::Parsed<'_> {
+        text.is_some().then(|| T::parse(text))
+    }
+}
+
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Declared<const KIND: u8, const HAS_DEFAULT: bool>;
+
+#[doc(hidden)]
+pub trait ValueOf {
+    type Value;
+}
+
+impl<const HAS_DEFAULT: bool> ValueOf for Declared<{ Type::List as u8 }, HAS_DEFAULT> {
+    type Value = List;
+}
+
+macro_rules! scalars {
+    ($($($kind:ident)|+ => $value:ty, $parsed:ty, $parse:expr;)*) => {$(
+        impl Value for $value {
+            type Parsed<'a> = $parsed;
+
+            fn parse(text: Option<&str>) -> Self::Parsed<'_> {
+                text.and_then($parse).expect("validated when it was loaded")
+            }
+        }
+        $(
+            impl ValueOf for Declared<{ Type::$kind as u8 }, true> {
+                type Value = $value;
+            }
+            impl ValueOf for Declared<{ Type::$kind as u8 }, false> {
+                type Value = Option<$value>;
+            }
+        )+
+    )*};
+}
+
+scalars! {
+    Boolean => bool, bool, parse_bool;
+    Short | Int => i32, i32, |it| it.parse().ok();
+    Long => i64, i64, |it| it.parse().ok();
+    Double => f64, f64, |it| it.parse().ok();
+    String | Class | Password => Text, &'a str, Some;
+}
+
+#[doc(hidden)]
+pub const fn is_dynamic(key: &Key) -> bool {
+    !matches!(key.update, Update::ReadOnly)
+}
+
+#[doc(hidden)]
+pub const fn find(name: &str) -> &'static Key {
+    let mut sections = keys::SERVER;
+    while let [section, later_sections @ ..] = sections {
+        let mut keys = section.1;
+        while let [key, later_keys @ ..] = keys {
+            if key.name.len() == name.len() && is_equal(key.name.as_bytes(), name.as_bytes()) {
+                return key;
+            }
+            keys = later_keys;
+        }
+        sections = later_sections;
+    }
+    panic!("no server key has this name; see config/src/keys");
+}
+
+/// `==` is not available at compile time.
+const fn is_equal(mut left: &[u8], mut right: &[u8]) -> bool {
+    while let ([a, left_rest @ ..], [b, right_rest @ ..]) = (left, right) {
+        if *a != *b {
+            return false;
+        }
+        (left, right) = (left_rest, right_rest);
+    }
+    left.is_empty() && right.is_empty()
+}
