@@ -73,7 +73,8 @@ impl Network {
         security: Security,
     ) -> Result<Self, ConfigErrors> {
         let network = Self { settings, registered, security, current: watch::Sender::default() };
-        network.publish(network.load(&network.settings, &network.registered.listeners)?);
+        let initial = network.settings.with_dynamic(&BTreeMap::new(), &BTreeMap::new());
+        network.publish(network.load(&initial, &network.registered.listeners)?);
         Ok(network)
     }
 

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -17,7 +18,7 @@ use crate::commands::{
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, confirm, is_person_there};
-use client::{Client, Credentials, WaitPolicy};
+use client::{Bootstrap, Client, Credentials, WaitPolicy};
 use cluster::{LocalCluster, find_binaries};
 
 const DATA_DEFAULT: &str = "janus-data";
@@ -60,6 +61,8 @@ pub(crate) struct Common {
     /// Connect to a cluster saved with `janus context add`
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "bootstrap")]
     context: Option<String>,
+    #[arg(skip)]
+    credentials: OnceLock<Credentials>,
     /// Java client properties with TLS and SASL settings [default, in order: those of the context
     /// or the local cluster, JANUS_COMMAND_CONFIG]
     #[arg(long, global = true, value_name = "FILE")]
@@ -162,7 +165,7 @@ impl Arguments {
             | Command::Lab(_)
             | Command::Completions(_)
             | Command::Man(_) => {}
-            _ => common.install_credentials()?,
+            _ => common.load_credentials()?,
         }
         match self.command {
             Command::Up(it) => it.run(common).await,
@@ -220,13 +223,17 @@ impl Common {
     /// The local cluster, whether or not it exists.
     pub(crate) fn cluster(&self) -> Result<LocalCluster> {
         // Only starting servers needs the binaries, so missing ones are reported then.
-        LocalCluster::new(&self.data_folder(), find_binaries().unwrap_or_default())
+        self.local_cluster(find_binaries().unwrap_or_default())
     }
 
     /// The local cluster of commands that start servers.
     pub(crate) fn cluster_to_start(&self) -> Result<LocalCluster> {
         self.expect_local()?;
-        LocalCluster::new(&self.data_folder(), find_binaries()?)
+        self.local_cluster(find_binaries()?)
+    }
+
+    fn local_cluster(&self, binaries: PathBuf) -> Result<LocalCluster> {
+        Ok(LocalCluster::new(&self.data_folder(), binaries)?.with_credentials(self.credentials()))
     }
 
     /// The local cluster of commands that stop or break servers.
@@ -306,26 +313,31 @@ impl Common {
         }
     }
 
-    /// Makes every connection of this process use the credentials of the chosen cluster.
-    pub(crate) fn install_credentials(&self) -> Result<()> {
+    /// The credentials that were loaded. Without any, connections are plaintext.
+    pub(crate) fn credentials(&self) -> Credentials {
+        self.credentials.get().cloned().unwrap_or_default()
+    }
+
+    /// Reads the credentials of the chosen cluster.
+    pub(crate) fn load_credentials(&self) -> Result<()> {
         if matches!(self.local(), Ok(Some(_))) {
-            return self.install_local_credentials();
+            return self.load_local_credentials();
         }
         let variable = std::env::var_os("JANUS_COMMAND_CONFIG").filter(|it| !it.is_empty());
-        self.install(self.saved_command_config().or(variable.map(PathBuf::from)))
+        self.load(self.saved_command_config().or(variable.map(PathBuf::from)))
     }
 
     /// The same for the local cluster, which need not exist yet.
-    pub(crate) fn install_local_credentials(&self) -> Result<()> {
+    pub(crate) fn load_local_credentials(&self) -> Result<()> {
         let cluster = self.cluster()?;
         let exists = cluster.state_if_any()?.is_some();
-        self.install(cluster.client_properties().filter(|_| exists))
+        self.load(cluster.client_properties().filter(|_| exists))
     }
 
     /// The same for the lab and the demo, whose clients cannot refresh tokens.
-    pub(crate) fn install_workload_credentials(&self) -> Result<()> {
-        self.install_credentials()?;
-        if Credentials::current().uses_tokens() {
+    pub(crate) fn load_workload_credentials(&self) -> Result<()> {
+        self.load_credentials()?;
+        if self.credentials().uses_tokens() {
             let reason = "this command does not support OAUTHBEARER; use SCRAM, PLAIN or a client \
                           certificate";
             return Err(Usage::new(reason).into());
@@ -333,12 +345,13 @@ impl Common {
         Ok(())
     }
 
-    fn install(&self, default: Option<PathBuf>) -> Result<()> {
+    fn load(&self, default: Option<PathBuf>) -> Result<()> {
         let Some(path) = self.command_config.clone().or(default) else { return Ok(()) };
         ::config::client_properties::warnings(&path).iter().for_each(|it| self.output().warn(it));
-        let installed = Credentials::install(&path).map_err(|it| Usage::new(it.to_string()))?;
-        if !installed.ignored_keys.is_empty() {
-            let (path, keys) = (path.display(), installed.ignored_keys.join(", "));
+        let loaded = Credentials::read(&path).map_err(|it| Usage::new(it.to_string()))?;
+        let loaded = self.credentials.get_or_init(|| loaded);
+        if !loaded.ignored_keys.is_empty() {
+            let (path, keys) = (path.display(), loaded.ignored_keys.join(", "));
             self.output().note(format!("{path}: only security settings apply; ignoring {keys}"));
         }
         Ok(())
@@ -354,7 +367,7 @@ impl Common {
         }
         let cluster = self.cluster()?;
         if self.data.is_some() {
-            return cluster.bootstrap().map(Chosen::Address);
+            return Ok(Chosen::Address(cluster.state()?.bootstrap()));
         }
         if let Some(bootstrap) = environment_bootstrap() {
             return Ok(Chosen::Address(bootstrap));
@@ -370,7 +383,7 @@ impl Common {
     }
 
     /// `HOST:PORT,...` of the cluster that the command talks to.
-    pub(crate) fn bootstrap(&self) -> Result<String> {
+    pub(crate) fn bootstrap(&self) -> Result<Bootstrap> {
         let list = match self.choose()? {
             Chosen::Address(bootstrap) => bootstrap,
             Chosen::Context(context) => context.bootstrap,
@@ -383,7 +396,10 @@ impl Common {
                 BOOTSTRAP_DEFAULT.to_owned()
             }
         };
-        Ok(::config::address::bootstrap_servers(&list).join(","))
+        Ok(Bootstrap::new(
+            ::config::address::bootstrap_servers(&list).join(","),
+            &self.credentials(),
+        ))
     }
 
     /// Asks a person before something is deleted on a cluster that was not named, or whose context says `ask`.
@@ -415,7 +431,7 @@ impl Common {
     }
 
     /// Like [`Self::client`], with other bootstrap addresses.
-    pub(crate) async fn client_of(&self, bootstrap: &str) -> Result<Client> {
+    pub(crate) async fn client_of(&self, bootstrap: &Bootstrap) -> Result<Client> {
         Client::connect_with(bootstrap, self.wait_policy(&ProgressBar::hidden())).await
     }
 

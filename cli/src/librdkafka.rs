@@ -7,14 +7,15 @@ use rdkafka::ClientContext;
 use rdkafka::client::OAuthToken;
 use rdkafka::consumer::ConsumerContext;
 
-/// Gives librdkafka the tokens of this process.
-pub(crate) struct Tokens;
+/// Gives librdkafka the tokens of a login.
+#[derive(Clone, Debug)]
+pub(crate) struct Tokens(pub Credentials);
 
 impl ClientContext for Tokens {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
-        let token = Credentials::current().token().ok_or("SASL is not configured")??;
+        let token = self.0.token().ok_or("SASL is not configured")??;
         Ok(OAuthToken {
             token: token.value,
             principal_name: token.subject,

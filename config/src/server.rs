@@ -179,7 +179,8 @@ impl Loader {
             }
             return;
         }
-        let Some(listeners) = listeners.filter(|_| self.sound(&[key, "janus.insecure"])) else {
+        let Some(listeners) = listeners.filter(|_| self.sound(&[key.name(), "janus.insecure"]))
+        else {
             return;
         };
         // Of a broker, clients may be far away: whom it must know are the other brokers.

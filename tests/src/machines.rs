@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use client::Bootstrap;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -137,7 +138,7 @@ pub struct Machines {
     /// How the controllers coordinate.
     pub mode: Mode,
     /// `HOST:PORT,...` of the brokers.
-    pub bootstrap: String,
+    pub bootstrap: Bootstrap,
     /// Removed by the outer process, which does not see what is mounted there.
     folder: PathBuf,
     secure: bool,
@@ -153,9 +154,9 @@ impl Machines {
         let secure = setup == Setup::Secured;
         File::create(folder.join(STARTED)).unwrap();
         let endpoints = MACHINES.map(|number| format!("{}:9092", host(number)));
-        let machines = Self {
+        let mut machines = Self {
             mode,
-            bootstrap: endpoints.join(","),
+            bootstrap: Bootstrap::plaintext(endpoints.join(",")),
             folder,
             secure,
             servers: RefCell::default(),
@@ -168,7 +169,9 @@ impl Machines {
         }
         machines.generate(MACHINES.len());
         if secure {
-            client::Credentials::install(&machines.deployment().join("client.properties")).unwrap();
+            machines.bootstrap.credentials =
+                client::Credentials::read(&machines.deployment().join("client.properties"))
+                    .unwrap();
         }
         MACHINES.into_iter().for_each(|number| machines.add(number));
         machines

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use config::setting;
+use config::{Setting, setting};
 use kafka::messages::*;
 use kafka::{ApiKey, Chunks, Message};
 use security::{Limit, QuotaEntity, QuotaKey, resolve_quota};
@@ -23,7 +23,7 @@ impl Quota {
     fn find(context: &Context, key: QuotaKey) -> Option<Self> {
         let (broker, user) = (&context.broker, context.caller.principal().name());
         let (entity, rate) = resolve_quota(&broker.image().quotas, key, user, &context.client_id)?;
-        let read = |key| broker.settings.get(key).unsigned_abs();
+        let read = |key: Setting<i32>| broker.settings.get(key).unsigned_abs();
         let mut limit = Limit::new(
             rate,
             Duration::from_secs(read(setting!("quota.window.size.seconds")).into()),

@@ -186,7 +186,8 @@ mod tests {
 
     fn configured(rate: &str, replicas: &str) -> (Throttles, ClusterImage) {
         let text = format!("node.id=1\nleader.replication.throttled.rate={rate}");
-        let settings = DynamicSettings::from_text(&text, "test", &[]).unwrap();
+        let settings = config::Settings::from_text(&text, "test", &[]).unwrap();
+        let settings = settings.with_dynamic(&Default::default(), &Default::default());
         let mut image = ClusterImage::default();
         for index in 0..2 {
             let partition = contract::partition("orders", index, &[1, 2, 3]);
@@ -218,7 +219,8 @@ mod tests {
     #[test]
     fn healing_throttles_a_replica_while_it_is_being_added() {
         let text = "node.id=3\njanus.healing.enable=true\njanus.healing.throttled.rate=1000";
-        let settings = DynamicSettings::from_text(text, "test", &[]).unwrap();
+        let settings = config::Settings::from_text(text, "test", &[]).unwrap();
+        let settings = settings.with_dynamic(&Default::default(), &Default::default());
         let (throttles, mut image) = configured("1000", "");
         throttles.configure(&settings, &image);
         let id = |index| TopicPartition::new("orders", index);

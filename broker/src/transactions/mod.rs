@@ -18,7 +18,7 @@ mod verifier;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Settings, setting};
+use config::{Setting, Settings, setting};
 use futures::FutureExt;
 use kafka::ErrorCode;
 use metadata::TopicPartition;
@@ -108,7 +108,7 @@ impl Transactions {
 }
 
 fn config_of(settings: &Settings) -> Config {
-    let ms = |key| i64::from(settings.get(key));
+    let ms = |key: Setting<i32>| i64::from(settings.get(key));
     Config {
         max_timeout_ms: settings.get(setting!("transaction.max.timeout.ms")),
         id_expiration_ms: ms(setting!("transactional.id.expiration.ms")),

@@ -1,7 +1,7 @@
 //! The ACLs of a secured benchmark.
 
 use anyhow::Result;
-use client::{Client, check};
+use client::{Bootstrap, Client, check};
 use kafka::messages::CreateAclsRequest;
 use kafka::messages::create_acls::AclCreation;
 
@@ -22,7 +22,7 @@ const ALL: i8 = 2;
 const ALLOW: i8 = 3;
 
 /// Allows the benchmark every topic, and gives other users literal and prefixed topic ACLs.
-pub(crate) async fn create(bootstrap: &str) -> Result<()> {
+pub(crate) async fn create(bootstrap: &Bootstrap) -> Result<()> {
     let acl = |user: &str, topic: &str, pattern| AclCreation {
         resource_type: TOPIC,
         resource_name: topic.into(),

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
+use client::Bootstrap;
 use cluster::Role;
 use tempfile::TempDir;
 
@@ -38,7 +39,7 @@ pub trait Cluster: Send {
     async fn launch(&mut self) -> Result<()>;
 
     /// `HOST:PORT,...` of its brokers. Known once it was launched.
-    fn bootstrap(&self) -> Result<String>;
+    fn bootstrap(&self) -> Result<Bootstrap>;
 
     /// Every process that belongs to it.
     fn servers(&self) -> Result<Vec<Server>>;

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use client::{CALL_TIMEOUT, Connection, check};
+use client::{Bootstrap, CALL_TIMEOUT, Connection, Credentials, check};
 use kafka::messages::FindCoordinatorRequest;
 use kafka::{ErrorCode, Request, Str};
 
@@ -24,13 +24,16 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Coordinators {
     key_type: i8,
     bootstrap: Connection,
+    credentials: Credentials,
     connections: BTreeMap<i32, Connection>,
 }
 
 impl Coordinators {
-    pub(crate) async fn connect(bootstrap: &str, key_type: i8) -> Result<Self> {
-        let bootstrap = Connection::open(first_broker(bootstrap), CALL_TIMEOUT).await?;
-        Ok(Self { key_type, bootstrap, connections: BTreeMap::new() })
+    pub(crate) async fn connect(bootstrap: &Bootstrap, key_type: i8) -> Result<Self> {
+        let credentials = bootstrap.credentials.clone();
+        let bootstrap =
+            Connection::open(first_broker(bootstrap), &credentials, CALL_TIMEOUT).await?;
+        Ok(Self { key_type, bootstrap, credentials, connections: BTreeMap::new() })
     }
 
     /// Retries while `code` of the response is a retriable error.
@@ -68,7 +71,12 @@ impl Coordinators {
         Ok(Ok(match self.connections.entry(found.node_id) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(
-                Connection::open(&format!("{}:{}", found.host, found.port), CALL_TIMEOUT).await?,
+                Connection::open(
+                    &format!("{}:{}", found.host, found.port),
+                    &self.credentials,
+                    CALL_TIMEOUT,
+                )
+                .await?,
             ),
         }))
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use anyhow::{Context, Result};
-use client::{CALL_TIMEOUT, Connection};
+use client::{Bootstrap, CALL_TIMEOUT, Connection};
 use kafka::Str;
 use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka::messages::{ConsumerGroupHeartbeatRequest, MetadataRequest, OffsetCommitRequest};
@@ -85,14 +85,14 @@ async fn cost(
 }
 
 /// Opens all connections to one broker, then uses each in turn.
-async fn connect(bootstrap: &str, count: u32) -> Result<Vec<Connection>> {
+async fn connect(bootstrap: &Bootstrap, count: u32) -> Result<Vec<Connection>> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
         .context("cannot raise the limit on open files")?;
     let address = probe::first_broker(bootstrap);
     let mut connections = Vec::new();
     for number in 1..=count {
-        let opened = Connection::open(address, CALL_TIMEOUT).await;
+        let opened = Connection::open(address, &bootstrap.credentials, CALL_TIMEOUT).await;
         connections.push(
             opened
                 .with_context(|| format!("cannot open connection {number}; check `ulimit -Hn`"))?,
@@ -108,7 +108,7 @@ async fn connect(bootstrap: &str, count: u32) -> Result<Vec<Connection>> {
 }
 
 /// Each group commits an offset and gets a member.
-async fn create_groups(bootstrap: &str, topic: &Topic, numbers: Range<u32>) -> Result<()> {
+async fn create_groups(bootstrap: &Bootstrap, topic: &Topic, numbers: Range<u32>) -> Result<()> {
     let name = Str::from(topic.name().to_owned());
     let described = probe::describe(bootstrap, topic.name()).await?;
     let topic_id = described.topics.first().context("the Metadata response is empty")?.topic_id;

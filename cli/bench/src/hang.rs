@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use client::{Connection, check};
+use client::{Bootstrap, Connection, check};
 use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use records::BatchBuilder;
 use tokio::task::JoinSet;
@@ -53,7 +53,7 @@ pub(crate) async fn measure(janus: &mut dyn Adjustable) -> Result<Measured> {
 }
 
 struct Writer {
-    bootstrap: String,
+    bootstrap: Bootstrap,
     topic: String,
     partition: i32,
 }
@@ -111,7 +111,12 @@ impl Writer {
             ..Default::default()
         };
         Ok((
-            Connection::open(&format!("{}:{}", leader.host, leader.port), REQUEST_TIMEOUT).await?,
+            Connection::open(
+                &format!("{}:{}", leader.host, leader.port),
+                &self.bootstrap.credentials,
+                REQUEST_TIMEOUT,
+            )
+            .await?,
             request,
         ))
     }

@@ -2,7 +2,8 @@
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use cluster::secure::SecurityFiles;
+use client::Bootstrap;
+use cluster::secure::{SecurityFiles, administrator};
 use cluster::{LocalCluster, Mode, Role, ServerId, Started, UpOptions, find_binaries};
 use tempfile::TempDir;
 
@@ -46,8 +47,9 @@ impl Janus {
     }
 
     /// The same cluster with TLS, SCRAM and an authorizer, if there are files for that.
-    pub fn secured(self, security: Option<SecurityFiles>) -> Self {
-        Self { security, ..self }
+    pub fn secured(self, security: Option<SecurityFiles>) -> Result<Self> {
+        let cluster = self.cluster.with_credentials(administrator(security.as_ref())?);
+        Ok(Self { security, cluster, ..self })
     }
 
     fn brokers(&self) -> Result<Vec<ServerId>> {
@@ -96,7 +98,7 @@ impl Cluster for Janus {
         self.launch_as(&self.cluster.clone(), &[]).await
     }
 
-    fn bootstrap(&self) -> Result<String> {
+    fn bootstrap(&self) -> Result<Bootstrap> {
         self.cluster.bootstrap()
     }
 

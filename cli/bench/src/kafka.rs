@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
+use client::Bootstrap;
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use tempfile::TempDir;
 
@@ -55,7 +56,7 @@ impl Cluster for Kafka {
         self.cluster.as_mut().context("the Apache Kafka cluster is not initialized")?.start_all()
     }
 
-    fn bootstrap(&self) -> Result<String> {
+    fn bootstrap(&self) -> Result<Bootstrap> {
         Ok(self.cluster()?.bootstrap())
     }
 

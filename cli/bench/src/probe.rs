@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ::client::Connection;
 use ::client::words::plural;
+use ::client::{Bootstrap, Connection};
 use anyhow::{Context, Result, bail};
 use kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use lab::client;
@@ -65,7 +65,7 @@ pub(crate) enum Afterwards {
 
 /// A topic for one load.
 pub(crate) struct Topic {
-    bootstrap: String,
+    bootstrap: Bootstrap,
     name: String,
 }
 
@@ -81,7 +81,7 @@ impl Drop for CancelOnDrop {
 impl Topic {
     /// Creates it and waits until every partition has a leader.
     pub(crate) async fn create(
-        bootstrap: &str,
+        bootstrap: &Bootstrap,
         name: &str,
         partitions: i32,
         settings: &[(&str, &str)],
@@ -97,7 +97,7 @@ impl Topic {
             config: config.collect(),
         };
         client::ensure_topics(bootstrap, &[topic]).await?;
-        Ok(Self { bootstrap: bootstrap.to_owned(), name: name.to_owned() })
+        Ok(Self { bootstrap: bootstrap.clone(), name: name.to_owned() })
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -107,7 +107,7 @@ impl Topic {
     /// Runs blocking work with the bootstrap servers, the topic name and a cancellation flag.
     pub(crate) async fn use_it<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&str, &str, Arc<AtomicBool>) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&Bootstrap, &str, Arc<AtomicBool>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (bootstrap, name) = (self.bootstrap.clone(), self.name.clone());
         blocking(move |cancelled| work(&bootstrap, &name, cancelled)).await
@@ -148,7 +148,7 @@ async fn blocking<T: Send + 'static>(
     result.context("the workload task panicked")?
 }
 
-fn admin(bootstrap: &str) -> Result<Admin> {
+fn admin(bootstrap: &Bootstrap) -> Result<Admin> {
     let mut config = client::config(bootstrap, &client::Settings::new());
     // Brokers do not respond right after a start. Keep the client's backoff from inflating the startup time.
     config.set("reconnect.backoff.ms", "5").set("reconnect.backoff.max.ms", "20");
@@ -175,10 +175,13 @@ pub(crate) fn first_broker(bootstrap: &str) -> &str {
 }
 
 /// The metadata of one topic, from the first broker of `bootstrap`.
-pub(crate) async fn describe(bootstrap: &str, topic: &str) -> Result<MetadataResponse> {
+pub(crate) async fn describe(bootstrap: &Bootstrap, topic: &str) -> Result<MetadataResponse> {
     let wanted = MetadataRequestTopic { name: Some(topic.to_owned().into()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![wanted]), ..Default::default() };
-    Ok(Connection::open(first_broker(bootstrap), ANSWER_TIMEOUT).await?.call(&request).await?)
+    Ok(Connection::open(first_broker(bootstrap), &bootstrap.credentials, ANSWER_TIMEOUT)
+        .await?
+        .call(&request)
+        .await?)
 }
 
 /// A load that only needs to be delivered.
@@ -230,7 +233,7 @@ pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
 
 /// A producer that has its id, and has sent a record that all replicas have acknowledged.
 fn producer_with_a_record(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     topic: &str,
     run: u64,
     cancelled: Arc<AtomicBool>,
@@ -244,7 +247,7 @@ fn producer_with_a_record(
 
 /// Tries to create a topic on a starting cluster. librdkafka backs off after a refused connection, so each attempt uses
 /// a new client, and only once all ports are open.
-async fn try_create_topic(bootstrap: &str, name: &str) -> Result<()> {
+async fn try_create_topic(bootstrap: &Bootstrap, name: &str) -> Result<()> {
     for endpoint in bootstrap.split(',') {
         TcpStream::connect(endpoint).await?;
     }
@@ -267,7 +270,7 @@ async fn try_create_topic(bootstrap: &str, name: &str) -> Result<()> {
 /// The clients are warmed up first: librdkafka acquires its producer ID on a 500 ms timer, and that delay must not be
 /// attributed to the cluster.
 pub(crate) async fn partitions(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     servers: Vec<Server>,
     partitions: i32,
     afterwards: Afterwards,
@@ -276,11 +279,11 @@ pub(crate) async fn partitions(
     let admin = admin(bootstrap)?;
     create_topic(&admin, SERVING_TOPIC, load::PARTITIONS, ANSWER_TIMEOUT).await?;
     let run = load::new_run();
-    let brokers = bootstrap.to_owned();
+    let brokers = bootstrap.clone();
     let mut producer =
         blocking(move |cancelled| producer_with_a_record(&brokers, SERVING_TOPIC, run, cancelled))
             .await?;
-    let topic = Topic { bootstrap: bootstrap.to_owned(), name: name.clone() };
+    let topic = Topic { bootstrap: bootstrap.clone(), name: name.clone() };
     let meter = Meter::start(servers)?;
     create_topic(&admin, &name, partitions, CREATION_TIMEOUT).await?;
     let used = topic.use_it(move |bootstrap, name, cancelled| {
@@ -302,7 +305,7 @@ pub(crate) async fn partitions(
 /// Waits until a cluster is stable: all partitions of a topic that spans all brokers have full ISRs in several
 /// consecutive checks. This takes a while after a pause, because servers detect the missed heartbeats at different
 /// times.
-pub(crate) async fn wait_until_serving(bootstrap: &str) -> Result<()> {
+pub(crate) async fn wait_until_serving(bootstrap: &Bootstrap) -> Result<()> {
     let begin = Instant::now();
     let admin = Arc::new(admin(bootstrap)?);
     let mut good = 0;

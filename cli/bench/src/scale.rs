@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, slice};
 
 use anyhow::{Context, Result, anyhow, bail};
-use client::{Client, NewTopic};
+use client::{Bootstrap, Client, NewTopic};
 use cluster::{LocalCluster, Mode, Role, ServerId, UpOptions, find_binaries};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use lab::report::median;
@@ -243,7 +243,9 @@ async fn wrong_topic(
     topics: &[String],
     wanted: &impl Fn(&MetadataResponsePartition) -> bool,
 ) -> Option<String> {
-    let known = async { Client::connect(endpoint).await?.cached_metadata(Some(topics)).await };
+    let known = async {
+        Client::connect(&Bootstrap::plaintext(endpoint)).await?.cached_metadata(Some(topics)).await
+    };
     let Ok(known) = known.await else { return topics.last().cloned() };
     let is_wrong =
         |it: &&MetadataResponseTopic| it.partitions.is_empty() || !it.partitions.iter().all(wanted);

@@ -17,7 +17,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use client::Credentials;
 
 use crate::acls;
 use crate::calibration::Calibration;
@@ -104,6 +103,8 @@ pub async fn run(
     };
     let warm_up_s = run.subjects.iter().map(|subject| subject.warm_up_s).collect();
     let done = run.all().await;
+    let mut bootstraps = run.subjects.iter().flat_map(|it| it.cluster.bootstrap());
+    let is_secure = bootstraps.any(|it| it.credentials.is_secure());
     for subject in &mut run.subjects {
         subject.cluster.stop().await?;
     }
@@ -111,7 +112,7 @@ pub async fn run(
 
     let after = Calibration::take(&temporary)?;
     let mut remarks = Vec::new();
-    if Credentials::current().is_secure() {
+    if is_secure {
         remarks.push(format!("clients and replication used SASL_SSL, with {} ACLs", acls::COUNT));
     }
     let moved = before.moved(&after);
@@ -204,7 +205,7 @@ impl Run<'_> {
             subject.cluster.prepare().await?;
             subject.cluster.launch().await?;
             probe::wait_until_serving(&subject.cluster.bootstrap()?).await?;
-            if Credentials::current().is_secure() {
+            if subject.cluster.bootstrap()?.credentials.is_secure() {
                 acls::create(&subject.cluster.bootstrap()?).await?;
             }
             measure::warm_up(subject.cluster, seconds, &self.options.scenarios).await

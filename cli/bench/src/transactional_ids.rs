@@ -1,6 +1,7 @@
 //! Registers many transactional ids.
 
 use anyhow::Result;
+use client::Bootstrap;
 use kafka::Str;
 use kafka::messages::InitProducerIdRequest;
 use tokio::task::JoinSet;
@@ -8,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::coordinators::{CLIENTS, Coordinators, TRANSACTION};
 
 /// Returns when each of `count` ids has a producer id.
-pub(crate) async fn register(bootstrap: &str, count: usize) -> Result<()> {
+pub(crate) async fn register(bootstrap: &Bootstrap, count: usize) -> Result<()> {
     let mut clients = JoinSet::new();
     for first in 0..CLIENTS {
         let mut client = Coordinators::connect(bootstrap, TRANSACTION).await?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use authentication::client::Login;
@@ -59,16 +60,18 @@ pub struct Connection {
     /// API key -> the versions that the broker serves.
     versions: BTreeMap<i16, (i16, i16)>,
     correlation_id: i32,
+    login: Option<Arc<Login>>,
     /// When the SASL session must be renewed.
     reauthenticate_at: Option<Instant>,
 }
 
 impl Connection {
     /// Connects to `host:port` and negotiates API versions. `timeout` applies to each step of the setup and to every request.
-    pub async fn open(address: &str, timeout: Duration) -> Result<Self> {
+    pub async fn open(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Self> {
         let unreachable = |source| ClientError::Unreachable { address: address.into(), source };
         let resolved = within(timeout, lookup_host(address)).await.map_err(unreachable)?.collect();
-        let mut connection = Self::first_responding(address, resolved, timeout).await?;
+        let mut connection =
+            Self::first_responding(address, resolved, credentials, timeout).await?;
         connection.authenticate().await?;
         Ok(connection)
     }
@@ -77,12 +80,15 @@ impl Connection {
     async fn first_responding(
         address: &str,
         resolved: Vec<SocketAddr>,
+        credentials: &Credentials,
         timeout: Duration,
     ) -> Result<Self> {
         let (mut resolved, mut attempts) = (resolved.into_iter(), FuturesUnordered::new());
         let mut errors = Vec::new();
         loop {
-            attempts.extend(resolved.next().map(|it| Self::handshake(address, it, timeout)));
+            attempts.extend(
+                resolved.next().map(|it| Self::handshake(address, it, credentials, timeout)),
+            );
             match tokio::time::timeout(ATTEMPT_DELAY, attempts.next()).await {
                 Ok(Some(Ok(connection))) => return Ok(connection),
                 Ok(Some(Err(error))) => errors.push(error),
@@ -97,11 +103,16 @@ impl Connection {
         Err(error.unwrap_or(ClientError::Unreachable { address: address.into(), source }))
     }
 
-    async fn handshake(address: &str, resolved: SocketAddr, timeout: Duration) -> Result<Self> {
+    async fn handshake(
+        address: &str,
+        resolved: SocketAddr,
+        credentials: &Credentials,
+        timeout: Duration,
+    ) -> Result<Self> {
         let unreachable = |source| ClientError::Unreachable { address: address.into(), source };
         let stream = within(timeout, TcpStream::connect(resolved)).await.map_err(unreachable)?;
         stream.set_nodelay(true).map_err(unreachable)?;
-        let stream = match &Credentials::current().tls {
+        let stream = match &credentials.tls {
             None => stream.into(),
             Some(tls) => {
                 let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -121,6 +132,7 @@ impl Connection {
             timeout,
             versions: BTreeMap::new(),
             correlation_id: 0,
+            login: credentials.login.clone(),
             reauthenticate_at: None,
         };
         let served = connection.negotiate().await.map_err(|error| match error {
@@ -176,19 +188,20 @@ impl Connection {
     /// Boxed, so that the login is compiled once instead of once per request type.
     fn authenticate(&mut self) -> futures::future::BoxFuture<'_, Result<()>> {
         Box::pin(async {
-            match &Credentials::current().login {
+            match self.login.clone() {
                 Some(login) => self.log_in(login).await,
                 None => Ok(()),
             }
         })
     }
 
-    async fn log_in(&mut self, login: &'static Login) -> Result<()> {
+    async fn log_in(&mut self, login: Arc<Login>) -> Result<()> {
         let address = self.address.clone();
         let failed = |reason: &dyn ToString| rejected(&address, &reason.to_string());
-        let started = tokio::task::spawn_blocking(|| login.start(now_ms(), tls::http::fetch)).await;
-        let (mut exchange, first) = started.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
         let mechanism = login.mechanism().name();
+        let started =
+            tokio::task::spawn_blocking(move || login.start(now_ms(), tls::http::fetch)).await;
+        let (mut exchange, first) = started.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
         let handshake = self.send(&SaslHandshakeRequest { mechanism: mechanism.into() }).await?;
         if handshake.error_code != ErrorCode::None.code() {
             if handshake.mechanisms.is_empty() {
@@ -323,7 +336,14 @@ mod tests {
             stream
         };
         let open = async {
-            Connection::first_responding("name:1", resolved, crate::CALL_TIMEOUT).await.unwrap()
+            Connection::first_responding(
+                "name:1",
+                resolved,
+                &Credentials::default(),
+                crate::CALL_TIMEOUT,
+            )
+            .await
+            .unwrap()
         };
         assert_eq!(tokio::join!(open, serve).0.address, "name:1");
     }
@@ -333,7 +353,10 @@ mod tests {
         let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let bootstrap = format!("PLAINTEXT://{}", hung.local_addr().unwrap());
         let policy = WaitPolicy::new(Duration::from_millis(40), |_| {});
-        let error = Client::connect_with(&bootstrap, policy).await.unwrap_err().to_string();
+        let error = Client::connect_with(&crate::Bootstrap::plaintext(&bootstrap), policy)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("timed out after 40 ms"), "{error}");
     }
 }

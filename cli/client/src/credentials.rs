@@ -1,17 +1,10 @@
 //! The TLS and SASL settings with which a tool connects.
-//!
-//! A process has one identity. It is installed once, and the admin client, librdkafka and gRPC all read it from here,
-//! so no connection can be opened without it by accident.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::Arc;
 
 use authentication::client::{Login, Token};
-
-static INSTALLED: OnceLock<Credentials> = OnceLock::new();
-static NONE: Credentials =
-    Credentials { tls: None, controller_tls: None, login: None, ignored_keys: Vec::new() };
 
 const PROTOCOL: &str = "security.protocol";
 const CONTROLLER_PROTOCOL: &str = "janus.controller.security.protocol";
@@ -49,38 +42,27 @@ enum Reason {
     Tls(#[from] tls::Error),
     #[error(transparent)]
     Sasl(#[from] authentication::ConfigError),
-    #[error("this command already uses other credentials")]
-    AlreadyInstalled,
 }
 
-/// How to encrypt and authenticate connections.
-#[derive(Debug)]
+/// How to encrypt and authenticate connections. The default is plaintext and anonymous.
+#[derive(Clone, Debug, Default)]
 pub struct Credentials {
     pub tls: Option<tls::Connector>,
     /// The controller listener has its own protocol. By default, it uses TLS if the brokers do.
     pub controller_tls: Option<tls::Connector>,
-    pub(crate) login: Option<Login>,
+    pub(crate) login: Option<Arc<Login>>,
     /// Keys in the file that are not about security.
     pub ignored_keys: Vec<String>,
 }
 
 impl Credentials {
-    /// Makes a Java client properties file the identity of this process.
-    pub fn install(path: &Path) -> Result<&'static Self, CredentialsError> {
-        let install = || {
+    /// Reads a Java client properties file.
+    pub fn read(path: &Path) -> Result<Self, CredentialsError> {
+        let read = || {
             let properties = config::client_properties::read(path)?;
-            let credentials =
-                Self::new(&config::providers::resolve_all(&properties, config::environment())?)?;
-            INSTALLED.set(credentials).map_err(|_| Reason::AlreadyInstalled)
+            Self::new(&config::providers::resolve_all(&properties, config::environment())?)
         };
-        install()
-            .map_err(|reason| CredentialsError { path: path.into(), reason: reason.into() })?;
-        Ok(Self::current())
-    }
-
-    /// The identity of this process: plaintext and anonymous until one is installed.
-    pub fn current() -> &'static Self {
-        INSTALLED.get().unwrap_or(&NONE)
+        read().map_err(|reason| CredentialsError { path: path.into(), reason: reason.into() })
     }
 
     fn new(properties: &BTreeMap<String, String>) -> Result<Self, Reason> {
@@ -115,7 +97,7 @@ impl Credentials {
         Ok(Self {
             tls: connector.clone().filter(|_| tls),
             controller_tls: connector.filter(|_| controller_tls),
-            login: sasl.then(|| Login::from_properties(properties)).transpose()?,
+            login: sasl.then(|| Login::from_properties(properties)).transpose()?.map(Arc::new),
             ignored_keys: ignored.filter(|key| is_key(key)).cloned().collect(),
         })
     }
@@ -130,9 +112,9 @@ impl Credentials {
         self.login.is_some()
     }
 
-    /// Whether this process logs in as `user` with this SASL mechanism.
+    /// Whether connections log in as `user` with this SASL mechanism.
     pub fn logs_in_as(&self, user: &str, mechanism: &str) -> bool {
-        let login = self.login.as_ref().filter(|it| it.mechanism().name() == mechanism);
+        let login = self.login.as_deref().filter(|it| it.mechanism().name() == mechanism);
         login.and_then(Login::password).is_some_and(|(name, _)| name == user)
     }
 

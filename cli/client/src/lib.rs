@@ -16,6 +16,7 @@ use kafka::messages::{
 use kafka::{ErrorCode, Request};
 
 mod acls;
+mod bootstrap;
 mod configs;
 mod connection;
 mod copies;
@@ -38,6 +39,7 @@ mod wait;
 pub mod words;
 
 pub use acls::acl_creation;
+pub use bootstrap::Bootstrap;
 pub use configs::{Change, Resource, nearest_key};
 pub use connection::{ClientError, Connection};
 pub use copies::{Behind, Copies};
@@ -70,6 +72,7 @@ const ACL_ADVICE: &str = "an administrator can grant access with `janus acls add
 #[derive(Debug)]
 pub struct Client {
     bootstrap: Vec<String>,
+    credentials: Credentials,
     /// The connection that metadata comes through.
     any: Connection,
     /// host:port of every broker that clients may use.
@@ -83,16 +86,18 @@ pub struct Client {
 
 impl Client {
     /// Connects to the first of `HOST:PORT,...` that answers.
-    pub async fn connect(bootstrap: &str) -> Result<Self> {
+    pub async fn connect(bootstrap: &Bootstrap) -> Result<Self> {
         Self::connect_with(bootstrap, WaitPolicy::default()).await
     }
 
     /// The same with a policy, whose limit also applies to connecting and to each request.
-    pub async fn connect_with(bootstrap: &str, wait_policy: WaitPolicy) -> Result<Self> {
+    pub async fn connect_with(bootstrap: &Bootstrap, wait_policy: WaitPolicy) -> Result<Self> {
+        let credentials = bootstrap.credentials.clone();
         let bootstrap = config::address::bootstrap_servers(bootstrap);
-        let any = first_that_answers(&bootstrap, wait_policy.call_timeout()).await?;
+        let any = first_that_answers(&bootstrap, &credentials, wait_policy.call_timeout()).await?;
         let mut client = Self {
             bootstrap,
+            credentials,
             any,
             brokers: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -101,7 +106,7 @@ impl Client {
             wait_policy,
         };
         let metadata = client.cached_metadata(Some(&[])).await;
-        match Credentials::current().login {
+        match client.credentials.login {
             // A SASL listener responds to ApiVersions, and closes the connection at any other request.
             None => metadata.context(
                 "cannot fetch metadata (if the listener requires SASL, pass credentials with \
@@ -124,7 +129,9 @@ impl Client {
         let Some(address) = self.any.redirect(&response) else { return Ok(response) };
         let redirected = async {
             let mut connection =
-                Connection::open(&address, self.wait_policy.call_timeout()).await.ok()?;
+                Connection::open(&address, &self.credentials, self.wait_policy.call_timeout())
+                    .await
+                    .ok()?;
             let response = connection.call(&metadata_request(topics)).await.ok()?;
             connection.redirect(&response).is_none().then_some((connection, response))
         };
@@ -160,9 +167,12 @@ impl Client {
         match self.any.call(request).await {
             Err(ClientError::Unreachable { .. }) => {
                 let known = self.brokers.values().chain(&self.bootstrap).cloned();
-                self.any =
-                    first_that_answers(&Vec::from_iter(known), self.wait_policy.call_timeout())
-                        .await?;
+                self.any = first_that_answers(
+                    &Vec::from_iter(known),
+                    &self.credentials,
+                    self.wait_policy.call_timeout(),
+                )
+                .await?;
                 Ok(self.any.call(request).await?)
             }
             other => Ok(other?),
@@ -177,9 +187,10 @@ impl Client {
         })?;
         let connection = match self.connections.entry(id) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                entry.insert(connect_to_broker(address, self.wait_policy.call_timeout()).await?)
-            }
+            Entry::Vacant(entry) => entry.insert(
+                connect_to_broker(address, &self.credentials, self.wait_policy.call_timeout())
+                    .await?,
+            ),
         };
         let answer = connection.call(request).await;
         if answer.is_err() {
@@ -307,8 +318,14 @@ impl Client {
     }
 }
 
-async fn connect_to_broker(address: &str, timeout: Duration) -> Result<Connection> {
-    Ok(Connection::open(address, CONNECT_TIMEOUT.min(timeout)).await?.with_timeout(timeout))
+async fn connect_to_broker(
+    address: &str,
+    credentials: &Credentials,
+    timeout: Duration,
+) -> Result<Connection> {
+    Ok(Connection::open(address, credentials, CONNECT_TIMEOUT.min(timeout))
+        .await?
+        .with_timeout(timeout))
 }
 
 fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
@@ -369,10 +386,14 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
 }
 
 /// Opens connections to all at once: a list may name brokers that are gone or paused.
-async fn first_that_answers(addresses: &[String], timeout: Duration) -> Result<Connection> {
+async fn first_that_answers(
+    addresses: &[String],
+    credentials: &Credentials,
+    timeout: Duration,
+) -> Result<Connection> {
     let (mut failures, mut rejection, mut timed_out) = (Vec::new(), None, false);
     let mut openings: futures::stream::FuturesUnordered<_> =
-        addresses.iter().map(|address| Connection::open(address, timeout)).collect();
+        addresses.iter().map(|address| Connection::open(address, credentials, timeout)).collect();
     while let Some(opened) = futures::StreamExt::next(&mut openings).await {
         match opened {
             Ok(connection) => return Ok(connection),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kafka::messages::{MetadataRequest, MetadataResponse};
 
-use crate::{Client, Connection, PartitionName, metadata_request};
+use crate::{Client, Connection, Credentials, PartitionName, metadata_request};
 
 /// Maximum wait for a committed metadata change to propagate to a broker.
 pub(crate) const PROPAGATION_MAX: Duration = Duration::from_secs(5);
@@ -22,13 +22,23 @@ impl Client {
     pub async fn wait_for_propagation(&mut self, topics: &[String]) {
         let Ok(metadata) = self.metadata(Some(topics)).await else { return };
         let (expected, request) = (assignment(&metadata), metadata_request(Some(topics)));
-        let waits = self.brokers.values().map(|address| wait_for(address, &request, &expected));
+        let waits = self
+            .brokers
+            .values()
+            .map(|address| wait_for(address, &self.credentials, &request, &expected));
         let _ = tokio::time::timeout(PROPAGATION_MAX, futures::future::join_all(waits)).await;
     }
 }
 
-async fn wait_for(address: &str, request: &MetadataRequest, expected: &Assignment) {
-    let Ok(mut connection) = Connection::open(address, RESPONSE_TIMEOUT).await else { return };
+async fn wait_for(
+    address: &str,
+    credentials: &Credentials,
+    request: &MetadataRequest,
+    expected: &Assignment,
+) {
+    let Ok(mut connection) = Connection::open(address, credentials, RESPONSE_TIMEOUT).await else {
+        return;
+    };
     while connection.call(request).await.is_ok_and(|it| assignment(&it) != *expected) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -12,7 +12,8 @@ impl Client {
     /// do not report them.
     pub async fn offline_replicas(&self) -> BTreeSet<(i32, String, i32)> {
         let requests = self.brokers.iter().map(|(id, address)| async move {
-            let mut connection = Connection::open(address, CONNECT_TIMEOUT).await.ok()?;
+            let mut connection =
+                Connection::open(address, &self.credentials, CONNECT_TIMEOUT).await.ok()?;
             let offline = connection.strays(&StraysRequest::Status).await.ok()?.offline;
             Some(Vec::from_iter(offline.into_iter().map(|it| (*id, it.topic, it.partition))))
         });

@@ -72,7 +72,7 @@ impl LocalCluster {
         self.stop(old).await?;
         let state = self.state()?;
         let others = state.of_role(Role::Broker).filter(|server| server.id != old);
-        Client::connect(&endpoints(others)).await?.unregister_broker(id).await?;
+        Client::connect(&self.bootstrap_at(endpoints(others))).await?.unregister_broker(id).await?;
         self.forget(old).await?;
         Ok(new)
     }

@@ -152,16 +152,20 @@ pub(super) async fn fetch_image(
 }
 
 /// The credentials with which a tool authenticates to the controllers.
-pub fn tool_credentials(secret: &Secret, cluster_id: &str) -> Credentials {
+pub fn tool_credentials(
+    secret: &Secret,
+    cluster_id: &str,
+    client: &client::Credentials,
+) -> Credentials {
     Credentials::new(Some(secret), cluster_id, PeerRole::Tool, -1)
-        .with_tls(client::Credentials::current().controller_tls.clone())
+        .with_tls(client.controller_tls.clone())
 }
 
 impl LocalCluster {
     /// The credentials with which tools authenticate to this cluster's controllers.
     pub fn credentials(&self, cluster_id: &str) -> Result<Credentials> {
         let secret = Secret::read(&self.data.join(SECRET_FILE))?;
-        Ok(tool_credentials(&secret, cluster_id))
+        Ok(tool_credentials(&secret, cluster_id, &self.client_credentials))
     }
 
     /// Sends DescribeQuorum to the local controllers.

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use client::{Bootstrap, Credentials};
 
 mod apache_kafka;
 mod brokers;
@@ -100,13 +101,26 @@ pub struct LocalCluster {
     disk_faults: Option<PathBuf>,
     /// The proxies between the servers that this handle starts.
     network: Option<Arc<Network<ServerId>>>,
+    /// How this handle authenticates to the servers.
+    client_credentials: Credentials,
 }
 
 impl LocalCluster {
     /// `binaries` is the directory with `janus-broker` and `janus-controller`.
     pub fn new(data: &Path, binaries: PathBuf) -> Result<Self> {
         let data = std::path::absolute(data).context("cannot determine the current directory")?;
-        Ok(Self { data, binaries, disk_faults: None, network: None })
+        Ok(Self {
+            data,
+            binaries,
+            disk_faults: None,
+            network: None,
+            client_credentials: Credentials::default(),
+        })
+    }
+
+    /// Makes this handle connect with `credentials`.
+    pub fn with_credentials(self, credentials: Credentials) -> Self {
+        Self { client_credentials: credentials, ..self }
     }
 
     /// Enables disk fault injection for the servers that this handle starts.
@@ -152,14 +166,21 @@ impl LocalCluster {
         Some(self.data.join(secure::CLIENT_PROPERTIES)).filter(|path| path.exists())
     }
 
-    /// Creates the security files for [`UpOptions`], and makes this process the administrator.
-    pub fn create_security_files(&self) -> Result<secure::SecurityFiles> {
-        secure::SecurityFiles::create_local(&self.data.join(secure::DIRECTORY))
+    /// Creates the security files for [`UpOptions`], and makes this handle the administrator.
+    pub fn create_security_files(&mut self) -> Result<secure::SecurityFiles> {
+        let files = secure::SecurityFiles::create_local(&self.data.join(secure::DIRECTORY))?;
+        self.client_credentials = secure::administrator(Some(&files))?;
+        Ok(files)
     }
 
     /// `HOST:PORT,...` of its brokers.
-    pub fn bootstrap(&self) -> Result<String> {
-        Ok(self.state()?.bootstrap())
+    pub fn bootstrap(&self) -> Result<Bootstrap> {
+        Ok(self.bootstrap_at(self.state()?.bootstrap()))
+    }
+
+    /// Some of its brokers, as `HOST:PORT,...`.
+    pub fn bootstrap_at(&self, servers: String) -> Bootstrap {
+        Bootstrap::new(servers, &self.client_credentials)
     }
 }
 

@@ -14,7 +14,7 @@ use super::health::missing_vote;
 use super::state::{ClusterState, Role, ServerId};
 use super::view::{QuorumView, View, describe_cluster};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
-use client::{Client, ClientError, Connection};
+use client::{Bootstrap, Client, ClientError, Connection};
 
 /// How long servers may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ impl LocalCluster {
         let state = self.state()?;
         let all: Vec<ServerId> = state.needed().map(|server| server.id).collect();
         self.wait_until_serving(&all).await?;
-        wait_until_topics_can_be_created(&state.bootstrap()).await
+        wait_until_topics_can_be_created(&self.bootstrap_at(state.bootstrap())).await
     }
 
     /// Returns once these servers serve: a broker is unfenced, a controller knows the active one.
@@ -79,7 +79,9 @@ impl LocalCluster {
         let endpoints: Vec<String> =
             brokers.filter_map(|id| Some(state.server(*id).ok()?.endpoint())).collect();
         let limit = timeout.saturating_sub(start.elapsed());
-        let elections = futures::future::join_all(endpoints.iter().map(|it| wait_for_leaders(it)));
+        let elections = futures::future::join_all(
+            endpoints.iter().map(|it| wait_for_leaders(it, &self.client_credentials)),
+        );
         let elected = tokio::time::timeout(limit, elections).await;
         if !elected.is_ok_and(|all| all.iter().all(|it| !matches!(it, Ok(false)))) {
             advice
@@ -162,9 +164,12 @@ impl LocalCluster {
 
 /// Waits until a broker names a leader for every partition whose replicas are all on unfenced brokers. Other partitions
 /// may need a broker that is not being started. Returns false if the elections make no progress.
-async fn wait_for_leaders(endpoint: &str) -> Result<bool, ClientError> {
+async fn wait_for_leaders(
+    endpoint: &str,
+    credentials: &client::Credentials,
+) -> Result<bool, ClientError> {
     let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
-    let mut connection = Connection::open(endpoint, client::CALL_TIMEOUT).await?;
+    let mut connection = Connection::open(endpoint, credentials, client::CALL_TIMEOUT).await?;
     let request =
         MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
     loop {
@@ -191,6 +196,7 @@ struct Probe {
     waiting: BTreeMap<ServerId, (String, Option<Connection>)>,
     cluster_id: String,
     credentials: Credentials,
+    client_credentials: client::Credentials,
 }
 
 impl Probe {
@@ -208,6 +214,7 @@ impl Probe {
             waiting,
             cluster_id: state.cluster_id.clone(),
             credentials: cluster.credentials(&state.cluster_id)?,
+            client_credentials: cluster.client_credentials.clone(),
         })
     }
 
@@ -247,7 +254,7 @@ impl Probe {
     async fn broker(&self, endpoint: &str, connection: Option<Connection>) -> Answer {
         let connection = match connection {
             Some(connection) => Ok(connection),
-            None => Connection::open(endpoint, ANSWER_TIMEOUT).await,
+            None => Connection::open(endpoint, &self.client_credentials, ANSWER_TIMEOUT).await,
         };
         let mut connection = match connection {
             Ok(connection) => connection,
@@ -287,7 +294,7 @@ enum Answer {
 }
 
 /// Retries a validate-only CreateTopics request until it succeeds.
-async fn wait_until_topics_can_be_created(bootstrap: &str) -> Result<()> {
+async fn wait_until_topics_can_be_created(bootstrap: &Bootstrap) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     let topic = CreatableTopic {
         name: "janus-readiness".into(),
@@ -310,7 +317,7 @@ async fn wait_until_topics_can_be_created(bootstrap: &str) -> Result<()> {
     }
 }
 
-async fn first_answer(bootstrap: &str, request: &CreateTopicsRequest) -> Result<ErrorCode> {
+async fn first_answer(bootstrap: &Bootstrap, request: &CreateTopicsRequest) -> Result<ErrorCode> {
     let response = Client::connect(bootstrap).await?.call_controller(request).await?;
     let topic = response.topics.first().context("the response contains no topic")?;
     Ok(topic.error_code.into())

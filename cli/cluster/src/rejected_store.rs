@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use client::Connection;
+use client::{Bootstrap, Connection, Credentials};
 use futures::future::join_all;
 use kafka::messages::DescribeClusterRequest;
 
@@ -21,13 +21,16 @@ pub struct RejectedStore {
 
 impl RejectedStore {
     /// `None` if no broker of `HOST:PORT,...` is in that state.
-    pub async fn fetch(bootstrap: &str) -> Option<Self> {
-        let responses = join_all(bootstrap.split(',').map(str::trim).map(Self::fetch_from)).await;
+    pub async fn fetch(bootstrap: &Bootstrap) -> Option<Self> {
+        let responses = join_all(
+            bootstrap.split(',').map(|it| Self::fetch_from(it.trim(), &bootstrap.credentials)),
+        )
+        .await;
         responses.into_iter().flatten().next()
     }
 
-    async fn fetch_from(address: &str) -> Option<Self> {
-        let mut connection = Connection::open(address, TIMEOUT).await.ok()?;
+    async fn fetch_from(address: &str, credentials: &Credentials) -> Option<Self> {
+        let mut connection = Connection::open(address, credentials, TIMEOUT).await.ok()?;
         let cluster = connection.call(&DescribeClusterRequest::default()).await.ok()?;
         if !cluster.brokers.is_empty() {
             return None;

@@ -8,7 +8,7 @@ use super::environment::Environment;
 use super::state::{ClusterState, Role, ServerId};
 use super::view::{PartitionView, View};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
-use client::{Client, Copies, WaitPolicy};
+use client::{Bootstrap, Client, Copies, WaitPolicy};
 
 impl LocalCluster {
     /// Controlled stop and start of one server; returns when it serves. False: it did not stop in
@@ -79,7 +79,7 @@ impl LocalCluster {
 }
 
 /// Waits until every replica of any cluster is in sync, for as long as replicas grow.
-pub async fn wait_until_in_sync(bootstrap: &str, wait_policy: &WaitPolicy) -> Result<()> {
+pub async fn wait_until_in_sync(bootstrap: &Bootstrap, wait_policy: &WaitPolicy) -> Result<()> {
     let mut client = Client::connect_with(bootstrap, wait_policy.clone()).await?;
     let mut copies = Copies::new(wait_policy);
     loop {

@@ -53,6 +53,12 @@ pub struct Certificates<'a> {
 #[serde(transparent)]
 pub struct SecurityFiles(PathBuf);
 
+/// The credentials of the administrator of a cluster that is secured with `files`, or not at all.
+pub fn administrator(files: Option<&SecurityFiles>) -> Result<Credentials> {
+    let credentials = files.map(|it| Credentials::read(&it.path(CLIENT_PROPERTIES)));
+    Ok(credentials.transpose()?.unwrap_or_default())
+}
+
 impl SecurityFiles {
     /// Creates the files that are missing. The CA, passwords and edited settings are never replaced.
     pub fn create(directory: &Path, wanted: &Certificates<'_>) -> Result<Self> {
@@ -110,14 +116,12 @@ impl SecurityFiles {
         Ok(if hosts.is_empty() { vec![LOCALHOST.to_owned()] } else { hosts })
     }
 
-    /// Creates the files for clusters on this machine, and makes this process their administrator.
+    /// Creates the files for clusters on this machine.
     pub fn create_local(directory: &Path) -> Result<Self> {
         let hosts = &[LOCALHOST.to_owned()];
         let wanted =
             Certificates { hosts, install_directory: None, days: LOCAL_DAYS, renew: false };
-        let files = Self::create(directory, &wanted)?;
-        Credentials::install(&files.path(CLIENT_PROPERTIES))?;
-        Ok(files)
+        Self::create(directory, &wanted)
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use client::{Client, check};
+use client::{Bootstrap, Client, check};
 
 use super::process::{Process, Signal};
 use super::properties::SECRET_FILE;
@@ -137,7 +137,8 @@ impl LocalCluster {
             }
             Target::ZooKeeper { which: Which::Leading } => zookeeper::leader(&state).await?,
             Target::Leader { topic, partition } => {
-                let leader = leader_of(&state.bootstrap(), topic, *partition).await?;
+                let leader =
+                    leader_of(&self.bootstrap_at(state.bootstrap()), topic, *partition).await?;
                 ServerId::broker(leader)
             }
         };
@@ -154,7 +155,7 @@ impl LocalCluster {
 }
 
 /// The leader of a partition according to a Metadata response.
-async fn leader_of(bootstrap: &str, topic: &str, partition: i32) -> Result<i32> {
+async fn leader_of(bootstrap: &Bootstrap, topic: &str, partition: i32) -> Result<i32> {
     let mut client = Client::connect(bootstrap).await?;
     let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
     let found = metadata.topics.first().context("the response contains no topic")?;

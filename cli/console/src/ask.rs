@@ -164,8 +164,8 @@ impl Observer {
         let layout = self.known().layout.clone();
         let known = layout.brokers.values().map(|it| it.address.clone());
         let mut addresses: Vec<String> = known.collect();
-        addresses.push(self.bootstrap.clone());
-        Client::connect(&addresses.join(",")).await
+        addresses.push(self.bootstrap.to_string());
+        Client::connect(&self.bootstrap.at(addresses.join(","))).await
     }
 
     async fn topic(&self, name: &str) -> Result<TopicView> {
@@ -173,7 +173,7 @@ impl Observer {
         let key: Arc<str> = name.into();
         let topic =
             layout.topics.get(&key).with_context(|| format!("topic '{name}' does not exist"))?;
-        let mut links = Links::new(ANSWER_TIMEOUT);
+        let mut links = Links::new(&self.bootstrap.credentials, ANSWER_TIMEOUT);
         links.follow(&layout);
         let partitions = topic.partitions.iter();
         let led = partitions.filter_map(|it| Some((it.leader?, (key.clone(), it.index))));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use client::{ClientError, Connection};
+use client::{Bootstrap, ClientError, Connection, Credentials};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kafka::Request;
@@ -19,13 +19,23 @@ const HEDGE: Duration = Duration::from_millis(300);
 #[derive(Debug)]
 pub(crate) struct Link {
     address: String,
+    credentials: Credentials,
     timeout: Duration,
     connection: Option<Connection>,
 }
 
 impl Link {
-    pub(crate) fn new(address: impl Into<String>, timeout: Duration) -> Self {
-        Self { address: address.into(), timeout, connection: None }
+    pub(crate) fn new(
+        address: impl Into<String>,
+        credentials: &Credentials,
+        timeout: Duration,
+    ) -> Self {
+        Self {
+            address: address.into(),
+            credentials: credentials.clone(),
+            timeout,
+            connection: None,
+        }
     }
 
     pub(crate) async fn call<R: Request>(
@@ -43,7 +53,7 @@ impl Link {
     pub(crate) async fn take(&mut self) -> Result<Connection, ClientError> {
         match self.connection.take() {
             Some(connection) => Ok(connection),
-            None => Connection::open(&self.address, self.timeout).await,
+            None => Connection::open(&self.address, &self.credentials, self.timeout).await,
         }
     }
 
@@ -55,13 +65,14 @@ impl Link {
 /// A link to each broker that serves.
 #[derive(Debug)]
 pub(crate) struct Links {
+    credentials: Credentials,
     timeout: Duration,
     pub brokers: BTreeMap<i32, Link>,
 }
 
 impl Links {
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self { timeout, brokers: BTreeMap::new() }
+    pub(crate) fn new(credentials: &Credentials, timeout: Duration) -> Self {
+        Self { credentials: credentials.clone(), timeout, brokers: BTreeMap::new() }
     }
 
     /// Updates the links when brokers join, leave or change address.
@@ -69,7 +80,7 @@ impl Links {
         self.brokers
             .retain(|id, link| layout.brokers.get(id).is_some_and(|it| it.address == link.address));
         for (id, broker) in &layout.brokers {
-            let link = || Link::new(&broker.address, self.timeout);
+            let link = || Link::new(&broker.address, &self.credentials, self.timeout);
             self.brokers.entry(*id).or_insert_with(link);
         }
     }
@@ -79,17 +90,19 @@ impl Links {
 #[derive(Debug)]
 pub(crate) struct AnyLink {
     bootstrap: Vec<String>,
+    credentials: Credentials,
     timeout: Duration,
     links: Vec<Link>,
 }
 
 impl AnyLink {
     /// `bootstrap`: `HOST:PORT,...`
-    pub(crate) fn new(bootstrap: &str, timeout: Duration) -> Self {
+    pub(crate) fn new(bootstrap: &Bootstrap, timeout: Duration) -> Self {
+        let credentials = bootstrap.credentials.clone();
         let addresses = bootstrap.split(',').map(str::trim).filter(|it| !it.is_empty());
         let bootstrap: Vec<String> = addresses.map(str::to_owned).collect();
-        let links = bootstrap.iter().map(|it| Link::new(it, timeout)).collect();
-        Self { bootstrap, timeout, links }
+        let links = bootstrap.iter().map(|it| Link::new(it, &credentials, timeout)).collect();
+        Self { bootstrap, credentials, timeout, links }
     }
 
     /// Adds the current broker addresses, because all bootstrap addresses may have become obsolete.
@@ -98,7 +111,7 @@ impl AnyLink {
         self.links.retain(|link| serving().any(|it| *it == link.address));
         for address in serving() {
             if self.links.iter().all(|link| link.address != *address) {
-                self.links.push(Link::new(address, self.timeout));
+                self.links.push(Link::new(address, &self.credentials, self.timeout));
             }
         }
     }

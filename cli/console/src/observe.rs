@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
-use client::{ClientError, Credentials, Disks, Isolation, LATEST};
+use client::{Bootstrap, ClientError, Disks, Isolation, LATEST};
 use cluster::{LocalCluster, Probe, ServerId};
 use futures::future::join_all;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
@@ -50,7 +50,7 @@ const HEALTH_REST_PER_PARTITION: Duration = Duration::from_micros(100);
 /// Watches one cluster.
 #[derive(Debug)]
 pub struct Observer {
-    pub(crate) bootstrap: String,
+    pub(crate) bootstrap: Bootstrap,
     /// Set if the cluster is local.
     pub(crate) local: Option<LocalCluster>,
     watch: Mutex<Watch>,
@@ -68,13 +68,17 @@ pub struct Observer {
 
 impl Observer {
     /// `bootstrap`: `HOST:PORT,...` of any cluster.
-    pub fn new(bootstrap: String, local: Option<LocalCluster>) -> Arc<Self> {
+    pub fn new(bootstrap: Bootstrap, local: Option<LocalCluster>) -> Arc<Self> {
         let probe = local.clone().map_or_else(|| Probe::remote(&bootstrap, None), Probe::local);
         Self::with_probe(bootstrap, local, probe)
     }
 
     /// The same with a health probe that may have the secret of a remote cluster.
-    pub fn with_probe(bootstrap: String, local: Option<LocalCluster>, probe: Probe) -> Arc<Self> {
+    pub fn with_probe(
+        bootstrap: Bootstrap,
+        local: Option<LocalCluster>,
+        probe: Probe,
+    ) -> Arc<Self> {
         let known = Watch::default();
         let (views, _) = watch::channel(Arc::new(known.view(now_ms())));
         Arc::new(Self {
@@ -210,7 +214,7 @@ impl Observer {
 
     /// Polls the end offsets, from which produce rates are computed.
     async fn measure(&self) {
-        let mut links = Links::new(ANSWER_TIMEOUT);
+        let mut links = Links::new(&self.bootstrap.credentials, ANSWER_TIMEOUT);
         loop {
             let asked = Instant::now();
             let layout = self.known().layout.clone();
@@ -242,7 +246,7 @@ impl Observer {
 
     /// Polls replica sizes with DescribeLogDirs.
     async fn weigh(&self) {
-        let mut links = Links::new(ANSWER_TIMEOUT);
+        let mut links = Links::new(&self.bootstrap.credentials, ANSWER_TIMEOUT);
         loop {
             let asked = Instant::now();
             links.follow(&self.known().layout.clone());
@@ -262,7 +266,7 @@ impl Observer {
     /// Polls consumer groups and their committed offsets.
     async fn visit_groups(&self) {
         let mut markers = Markers::default();
-        let mut links = Links::new(ANSWER_TIMEOUT);
+        let mut links = Links::new(&self.bootstrap.credentials, ANSWER_TIMEOUT);
         loop {
             let asked = Instant::now();
             let layout = self.known().layout.clone();
@@ -315,7 +319,7 @@ async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
                 // The read returns only when the broker closes the connection.
                 tokio::select! {
                     _ = stream.read_u8() => {}
-                    () = tokio::time::sleep(SECURED_PROBE_LIFETIME), if Credentials::current().is_secure() => {}
+                    () = tokio::time::sleep(SECURED_PROBE_LIFETIME), if observer.bootstrap.credentials.is_secure() => {}
                 }
                 // A dying process may accept one more connection. A long pause here would report its loss
                 // after the new leaders.

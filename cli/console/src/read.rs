@@ -282,7 +282,7 @@ impl<'a> Reader<'a> {
             observer,
             wanted,
             needle: Needle::new(&wanted.find, &wanted.look_in),
-            links: Links::new(ANSWER_TIMEOUT),
+            links: Links::new(&observer.bootstrap.credentials, ANSWER_TIMEOUT),
             value_bytes_max: VALUE_BYTES_MAX,
         }
     }

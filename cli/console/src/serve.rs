@@ -119,7 +119,7 @@ pub struct Address {
 impl Address {
     /// Takes a port, 0 for any. Visitors need a token if other hosts can reach the address, or if the
     /// console has credentials, which other local users must not borrow.
-    pub async fn bind(ip: IpAddr, port: u16) -> Result<Self> {
+    pub async fn bind(ip: IpAddr, port: u16, credentials: &client::Credentials) -> Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(ip, port)).await.with_context(|| {
             format!(
                 "cannot listen on {ip}, port {port}; choose a different port with --port, or \
@@ -127,7 +127,7 @@ impl Address {
             )
         })?;
         let port = listener.local_addr().context("cannot determine the listening port")?.port();
-        let needs_token = !ip.is_loopback() || client::Credentials::current().is_secure();
+        let needs_token = !ip.is_loopback() || credentials.is_secure();
         let token = needs_token.then(|| uuid::Uuid::new_v4().simple().to_string());
         let url = match &token {
             None => format!("http://localhost:{port}/"),

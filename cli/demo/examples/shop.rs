@@ -23,7 +23,7 @@ async fn main() -> anyhow::Result<()> {
     };
     let faults = faults.iter().map(|fault| fault_action(fault)).collect::<anyhow::Result<_>>()?;
     let options = Options {
-        bootstrap: bootstrap.clone(),
+        bootstrap: client::Bootstrap::plaintext(bootstrap),
         seconds,
         input,
         seed: 1,

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ::client::Bootstrap;
 use ::client::words::plural;
 use anyhow::Context;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -30,7 +31,7 @@ type Observe<C> = fn(&mut C, &Published, RecordPosition, u64);
 /// How the three groups connect.
 #[derive(Clone)]
 pub(crate) struct GroupSetting {
-    pub bootstrap: String,
+    pub bootstrap: Bootstrap,
     pub settings: Settings,
     pub run: String,
     pub clock: RunClock,

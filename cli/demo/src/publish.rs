@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ::client::Bootstrap;
 use anyhow::Context;
 
 use lab::client;
@@ -66,7 +67,7 @@ impl Partitions {
 
 /// Everything the publishing side needs.
 pub(crate) struct Publishing {
-    pub bootstrap: String,
+    pub bootstrap: Bootstrap,
     pub settings: client::Settings,
     pub run: String,
     pub partitions: Partitions,

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ::client::Bootstrap;
 use ::client::words::plural;
 use anyhow::{Context, ensure};
 use rdkafka::Message;
@@ -55,7 +56,7 @@ const TOPIC_LIMIT_MIN: Duration = Duration::from_secs(10);
 /// The configuration of a run.
 pub struct Options {
     /// `HOST:PORT,...` of any Kafka cluster.
-    pub bootstrap: String,
+    pub bootstrap: Bootstrap,
     /// How long events are published, or longer until the last fault is done; None for until cancelled, or
     /// the end of the file.
     pub seconds: Option<u64>,
@@ -94,7 +95,7 @@ pub async fn run(
         }
     };
     progress(&Moment::Opens {
-        bootstrap: options.bootstrap.clone(),
+        bootstrap: options.bootstrap.to_string(),
         partitions: shop.partitions.count(),
         source: describe(&options, rate),
     });
@@ -133,7 +134,7 @@ fn describe(options: &Options, rate: f64) -> String {
 
 /// What the parts of a run share.
 struct Shop {
-    bootstrap: String,
+    bootstrap: Bootstrap,
     settings: Settings,
     run: String,
     clock: RunClock,

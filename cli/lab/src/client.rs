@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 pub use ::client::partition_of_key;
 use anyhow::{Context, bail};
+use client::Bootstrap;
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -48,10 +49,10 @@ pub fn prompt_settings(session_timeout_ms: u32) -> Settings {
 }
 
 /// A client configuration for this cluster.
-pub fn config(bootstrap: &str, settings: &Settings) -> ClientConfig {
+pub fn config(bootstrap: &Bootstrap, settings: &Settings) -> ClientConfig {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", bootstrap);
-    config.extend(client::Credentials::current().librdkafka());
+    config.set("bootstrap.servers", bootstrap.to_string());
+    config.extend(bootstrap.credentials.librdkafka());
     for (key, value) in settings {
         config.set(key, value);
     }
@@ -88,7 +89,7 @@ pub struct Topic {
 /// Creates the topics that are missing and returns the partition count of each, in order.
 ///
 /// A topic that exists is taken as it is.
-pub async fn ensure_topics(bootstrap: &str, topics: &[Topic]) -> anyhow::Result<Vec<i32>> {
+pub async fn ensure_topics(bootstrap: &Bootstrap, topics: &[Topic]) -> anyhow::Result<Vec<i32>> {
     let admin: Admin =
         config(bootstrap, &Settings::new()).create().context("cannot create a Kafka client")?;
     let admin = Arc::new(admin);
@@ -109,7 +110,7 @@ pub async fn ensure_topics(bootstrap: &str, topics: &[Topic]) -> anyhow::Result<
 /// Creates the missing topics. Returns false if Apache Kafka's controller has moved; a retry looks it up again.
 async fn create_topics(
     admin: &Arc<Admin>,
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     topics: &[Topic],
 ) -> anyhow::Result<bool> {
     let metadata = tokio::task::spawn_blocking({
@@ -187,7 +188,7 @@ fn wait_for_leaders(admin: &Admin, names: &[String]) -> anyhow::Result<Vec<i32>>
 
 /// The end offset of every partition of a topic.
 pub async fn log_ends(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     settings: &Settings,
     topic: &str,
     partitions: i32,

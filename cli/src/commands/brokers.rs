@@ -213,7 +213,11 @@ impl Remove {
         let others =
             status.brokers.iter().filter(|it| it.id != id && it.state == BrokerState::Running);
         let others: Vec<String> = others.map(|it| format!("{}:{}", it.host, it.port)).collect();
-        common.client_of(&others.join(",")).await?.unregister_broker(id).await?;
+        common
+            .client_of(&client::Bootstrap::new(others.join(","), &common.credentials()))
+            .await?
+            .unregister_broker(id)
+            .await?;
         if is_ours {
             cluster.forget(server).await?;
         }

@@ -52,7 +52,7 @@ impl Console {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let mut interrupts = Interrupts::new()?;
         let observer = observe(common).await?;
-        let address = Address::bind(self.listen, self.port).await?;
+        let address = Address::bind(self.listen, self.port, &common.credentials()).await?;
         announce(&address, &common.output())?;
         let opened = self.open.then(|| open(&address.url));
         if let Some(Err(error)) = &opened {
@@ -72,7 +72,7 @@ impl Console {
 
 /// The console of `janus up --console`, which always allows changes.
 pub(crate) async fn show_beside(cluster: &LocalCluster, output: &Output) -> Result<()> {
-    let address = bind_beside().await?;
+    let address = bind_beside(&cluster.bootstrap()?.credentials).await?;
     announce(&address, output)?;
     output.note(
         "anyone who can open this console can modify the cluster and kill servers; `janus console` \
@@ -87,10 +87,10 @@ pub(crate) async fn show_beside(cluster: &LocalCluster, output: &Output) -> Resu
 }
 
 /// Binds the default port, or any free port if that is taken.
-pub(crate) async fn bind_beside() -> Result<Address> {
-    match Address::bind(HERE, PORT_DEFAULT).await {
+pub(crate) async fn bind_beside(credentials: &client::Credentials) -> Result<Address> {
+    match Address::bind(HERE, PORT_DEFAULT, credentials).await {
         Ok(address) => Ok(address),
-        Err(_) => Address::bind(HERE, 0).await,
+        Err(_) => Address::bind(HERE, 0, credentials).await,
     }
 }
 

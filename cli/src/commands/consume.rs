@@ -24,7 +24,7 @@ use crate::commands::up::Interrupts;
 use crate::librdkafka::Tokens;
 use crate::output::{Format, Output};
 use crate::{Usage, escapes};
-use client::Credentials;
+use client::Bootstrap;
 use client::words::plural;
 use client::{Client, EARLIEST, Isolation, LATEST, PartitionName, Position, Work, check};
 
@@ -295,15 +295,15 @@ impl Consume {
         }
     }
 
-    fn consumer(&self, bootstrap: &str) -> Result<StreamConsumer<Tokens>> {
+    fn consumer(&self, bootstrap: &Bootstrap) -> Result<StreamConsumer<Tokens>> {
         let alone = format!("janus-{}", uuid::Uuid::new_v4());
         let reset = if self.from_beginning { "earliest" } else { "latest" };
         let isolation = match self.isolation {
             Isolation::Committed => "read_committed",
             Isolation::Uncommitted => "read_uncommitted",
         };
-        ClientConfig::from_iter(Credentials::current().librdkafka())
-            .set("bootstrap.servers", bootstrap)
+        ClientConfig::from_iter(bootstrap.credentials.librdkafka())
+            .set("bootstrap.servers", bootstrap.to_string())
             .set("client.id", "janus")
             .set("group.id", self.group.as_ref().unwrap_or(&alone))
             .set("enable.auto.commit", self.group.is_some().to_string())
@@ -314,7 +314,7 @@ impl Consume {
             .set("enable.partition.eof", self.until_end.to_string())
             .set("fetch.wait.max.ms", "100")
             .set_log_level(RDKafkaLogLevel::Critical)
-            .create_with_context(Tokens)
+            .create_with_context(Tokens(bootstrap.credentials.clone()))
             .context("cannot create the consumer")
     }
 

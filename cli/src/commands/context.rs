@@ -66,7 +66,7 @@ impl ContextCommand {
                 let secret_file = common.named_secret_file()?;
                 let command_config = common.named_command_config()?;
                 // Rejects an unusable file before it is saved.
-                common.install_credentials()?;
+                common.load_credentials()?;
                 let context = Context { bootstrap, secret_file, command_config, ask };
                 contexts.contexts.insert(name.clone(), context);
                 (name, "saved")

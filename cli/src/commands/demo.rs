@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
+use client::Bootstrap;
 use demo::{FaultAction, FaultFuture, Moment, Options, Report, Screen, Topic, Verdict, input};
 use futures::FutureExt;
 
@@ -82,13 +83,13 @@ impl Demo {
         let plan = self.input.as_ref().map(|path| input::inspect(path, hints)).transpose();
         let plan = plan.map_err(|error| Usage::new(text::escape(&error.to_string())))?;
         let mut interrupts = Interrupts::new()?;
-        let announced = async || match self.page {
-            true => announce(&output).await.map(Some),
+        let announced = async |credentials| match self.page {
+            true => announce(&credentials, &output).await.map(Some),
             false => Ok(None),
         };
         if common.names_bootstrap() && !self.secure {
-            common.install_workload_credentials()?;
-            let address = announced().await?;
+            common.load_workload_credentials()?;
+            let address = announced(common.credentials()).await?;
             let bootstrap = common.bootstrap()?;
             let page = address.map(|it| Page::open(it, &bootstrap, None));
             // Fail early, with a clear error, if the cluster is unreachable.
@@ -111,7 +112,7 @@ impl Demo {
         let set = vec![("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())];
         let security = self.secure.then(|| cluster.create_security_files()).transpose()?;
         // The address is printed before the cluster starts. An early visitor waits a moment.
-        let address = announced().await?;
+        let address = announced(cluster::secure::administrator(security.as_ref())?).await?;
         let up = UpOptions { mode: self.mode, set, security, ..UpOptions::default() };
         let shop = async {
             let progress = output.progress("starting three controllers and three brokers");
@@ -183,7 +184,7 @@ impl Demo {
 
     fn options(
         &self,
-        bootstrap: String,
+        bootstrap: Bootstrap,
         plan: Option<input::Plan>,
         session_timeout_ms: u32,
         mut interrupts: Interrupts,

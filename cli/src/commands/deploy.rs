@@ -96,7 +96,7 @@ impl Deploy {
         deployment.warnings.iter().for_each(|warning| output.warn(warning));
         if existed && common.names_bootstrap() {
             let status = async {
-                common.install_credentials()?;
+                common.load_credentials()?;
                 super::status::fetch(common).await
             };
             match status.await {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
+use client::Credentials;
 use client::words::plural;
 use cluster::{KafkaRelease, Mode};
 use lab::experiment::{BuiltIn, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of};
@@ -113,6 +114,9 @@ pub(crate) struct Run {
     /// The global flags that name credentials.
     #[arg(skip)]
     credentials: Vec<String>,
+    /// The credentials that they name.
+    #[arg(skip)]
+    login: Credentials,
     /// The operator has agreed to faults in the existing clusters.
     #[arg(skip)]
     confirmed: AtomicBool,
@@ -348,19 +352,20 @@ impl Run {
         })
     }
 
-    /// All clusters of a run share one identity: a generated one, or the one that the operator names.
+    /// Clusters that the lab creates get generated credentials. The flags name those of described clusters.
     fn choose_credentials(&mut self, common: &Common) -> Result<()> {
         let described = self.beside.iter().filter(|name| release(name).is_none()).count();
         let creates = self.mode != Some(Modes::None) || described < self.beside.len();
-        if (creates && common.names_credentials()) || (self.security.secure && described > 0) {
+        if creates && common.names_credentials() || !creates && self.security.secure {
             let reason = "--secure applies only to clusters that the lab creates, and \
                           --command-config and --context only to described ones (--mode none \
-                          --beside FILE); run them separately and use `janus lab compare`";
+                          --beside FILE); to combine both, set command_config in the description";
             return Err(Usage::new(reason).into());
         }
         if common.names_credentials() {
-            common.install_workload_credentials()?;
+            common.load_workload_credentials()?;
             self.credentials = common.credential_arguments();
+            self.login = common.credentials();
         }
         self.security.create()
     }
@@ -393,7 +398,7 @@ impl Run {
             systems.push(Arc::new(Janus::new(mode, &experiment)?));
         }
         for name in &self.beside {
-            systems.push(other(name, &experiment)?);
+            systems.push(other(name, &experiment, &self.login)?);
         }
         let usage = |error: anyhow::Error| Usage::new(format!("{error:#}"));
         check_distinct(&systems).map_err(usage)?;
@@ -460,11 +465,11 @@ fn release(name: &str) -> Option<KafkaRelease> {
 }
 
 /// Apache Kafka, or a described cluster.
-fn other(name: &str, experiment: &Experiment) -> Result<Arc<dyn System>> {
+fn other(name: &str, experiment: &Experiment, login: &Credentials) -> Result<Arc<dyn System>> {
     if let Some(release) = release(name) {
         return Ok(Arc::new(ApacheKafka::new(release, experiment)?));
     }
-    let described =
-        Described::read(Path::new(name)).map_err(|error| Usage::new(format!("{error:#}")))?;
+    let described = Described::read(Path::new(name), login)
+        .map_err(|error| Usage::new(format!("{error:#}")))?;
     Ok(Arc::new(described))
 }

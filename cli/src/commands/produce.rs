@@ -29,7 +29,7 @@ use crate::commands::up::Interrupts;
 use crate::escapes::unescape;
 use crate::librdkafka::Tokens;
 use crate::output::Output;
-use client::Credentials;
+use client::Bootstrap;
 use client::Work;
 use client::words::plural;
 
@@ -95,8 +95,8 @@ impl Counts {
 }
 
 /// The producer owns its context, so the counters are shared through an `Arc`.
-#[derive(Clone, Debug, Default)]
-struct Deliveries(Arc<Counts>);
+#[derive(Clone, Debug)]
+struct Deliveries(Arc<Counts>, Tokens);
 
 impl ClientContext for Deliveries {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
@@ -105,7 +105,7 @@ impl ClientContext for Deliveries {
         &self,
         config: Option<&str>,
     ) -> Result<OAuthToken, Box<dyn std::error::Error>> {
-        Tokens.generate_oauth_token(config)
+        self.1.generate_oauth_token(config)
     }
 }
 
@@ -129,7 +129,7 @@ impl Produce {
         let bootstrap = common.bootstrap()?;
         // Fail early, with a clear error, if the cluster is unreachable.
         let mut client = common.client().await?;
-        let deliveries = Deliveries::default();
+        let deliveries = Deliveries(Arc::default(), Tokens(common.credentials()));
         let counts = deliveries.0.clone();
         let topic = self.topic.clone();
         let limit = client.wait_policy.limit();
@@ -191,16 +191,16 @@ impl Produce {
 
     fn produce(
         &self,
-        bootstrap: &str,
+        bootstrap: &Bootstrap,
         deliveries: Deliveries,
         transaction: Option<&Transaction>,
         limit: Duration,
         output: Output,
     ) -> Result<()> {
         let limit = limit + GRACE;
-        let mut config = ClientConfig::from_iter(Credentials::current().librdkafka());
+        let mut config = ClientConfig::from_iter(bootstrap.credentials.librdkafka());
         config
-            .set("bootstrap.servers", bootstrap)
+            .set("bootstrap.servers", bootstrap.to_string())
             .set("client.id", "janus")
             .set("acks", &self.acks)
             // Idempotence requires acks=all. Without it, a retry may duplicate a record.

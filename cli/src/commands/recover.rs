@@ -99,7 +99,7 @@ async fn find(common: &Common, flags: &RecoverOptions, export: Option<&Export>) 
         )
     })?;
     let credentials = match common.secret()? {
-        Some(secret) => tool_credentials(&secret, cluster_id),
+        Some(secret) => tool_credentials(&secret, cluster_id, &common.credentials()),
         None => {
             let local = common.local()?;
             local

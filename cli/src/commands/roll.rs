@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use client::{Change, Resource, WaitPolicy};
+use client::{Bootstrap, Change, Resource, WaitPolicy};
 use cluster::{BrokerState, ControllerRole, Probe, Role, ServerId, Status, wait_until_in_sync};
 use metadata::healing;
 use serde::Serialize;
@@ -195,7 +195,7 @@ impl Roll {
     }
 }
 
-async fn is_healing_paused(common: &Common, bootstrap: &str) -> Result<bool> {
+async fn is_healing_paused(common: &Common, bootstrap: &Bootstrap) -> Result<bool> {
     let configs =
         common.client_of(bootstrap).await?.describe_configs(&Resource::broker_default()).await?;
     let value = configs

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use client::{Bootstrap, Credentials};
 use cluster::{LocalCluster, ServerId};
 use console::{Address, Observer};
 use demo::Picture;
@@ -25,17 +26,21 @@ pub(crate) struct Page {
 }
 
 /// Binds the page's port and prints its URL.
-pub(crate) async fn announce(output: &Output) -> Result<Address> {
-    let address = bind_beside().await?;
+pub(crate) async fn announce(credentials: &Credentials, output: &Output) -> Result<Address> {
+    let address = bind_beside(credentials).await?;
     output.note(format!("Demo console: {}#shop", address.url));
     Ok(address)
 }
 
 impl Page {
     /// `local` is the cluster that the demo created, if any. Visitors may modify only that; others are read-only.
-    pub(crate) fn open(address: Address, bootstrap: &str, local: Option<&LocalCluster>) -> Self {
+    pub(crate) fn open(
+        address: Address,
+        bootstrap: &Bootstrap,
+        local: Option<&LocalCluster>,
+    ) -> Self {
         let url = format!("{}#shop", address.url);
-        let observer = Observer::new(bootstrap.to_owned(), local.cloned());
+        let observer = Observer::new(bootstrap.clone(), local.cloned());
         let mut tasks = JoinSet::new();
         let watcher = observer.clone();
         tasks.spawn(async move { watcher.run().await });

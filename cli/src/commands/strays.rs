@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
-use client::{Client, Connection};
+use client::{Client, Connection, Credentials};
 use config::directory::{format_uuid, parse_uuid};
 use indicatif::HumanBytes;
 use metadata::Uuid;
@@ -159,6 +159,7 @@ struct Survey {
     addresses: BTreeMap<i32, String>,
     /// Why a broker has no report.
     failures: BTreeMap<i32, String>,
+    credentials: Credentials,
     timeout: Duration,
 }
 
@@ -170,7 +171,12 @@ impl Survey {
         ensure!(!brokers.is_empty(), "no such broker; see `janus brokers list`");
         let addresses = brokers.iter().map(|it| (it.id, format!("{}:{}", it.host, it.port)));
         let timeout = common.timeout().min(client::CALL_TIMEOUT);
-        let mut survey = Self { addresses: addresses.collect(), timeout, ..Self::default() };
+        let mut survey = Self {
+            addresses: addresses.collect(),
+            credentials: common.credentials(),
+            timeout,
+            ..Self::default()
+        };
         let requests = brokers.iter().map(|it| survey.send(it.id, &StraysRequest::List));
         let responses = futures::future::join_all(requests).await;
         for (id, response) in brokers.iter().map(|it| it.id).zip(responses) {
@@ -195,7 +201,10 @@ impl Survey {
 
     async fn send(&self, broker: i32, request: &StraysRequest) -> Result<Report> {
         let sending = async {
-            Connection::open(&self.addresses[&broker], self.timeout).await?.strays(request).await
+            Connection::open(&self.addresses[&broker], &self.credentials, self.timeout)
+                .await?
+                .strays(request)
+                .await
         };
         let response: Result<Report> = sending.await;
         response.map_err(|error| anyhow!("broker {broker}: {error}"))

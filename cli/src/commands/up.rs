@@ -83,7 +83,7 @@ impl Up {
             let reason = format!("--secure needs {JANUS_VERSION} {SECURITY}; remove --feature");
             return Err(Usage::new(reason).into());
         }
-        let cluster = common.cluster_to_start()?;
+        let mut cluster = common.cluster_to_start()?;
         let options = UpOptions {
             mode: self.mode,
             brokers: self.brokers,
@@ -93,7 +93,7 @@ impl Up {
             port: self.port,
             set: self.set,
             features,
-            security: security(self.secure, &cluster, common)?,
+            security: security(self.secure, &mut cluster, common)?,
         };
         let running = cluster.running_servers()?;
         // From here on Ctrl-C must not end this process before its servers.
@@ -126,10 +126,10 @@ impl Up {
     }
 }
 
-/// Installs the credentials of the cluster. Returns the security files if it is new and secured.
+/// Gives `cluster` its credentials. Returns the security files if it is new and secured.
 fn security(
     secure: bool,
-    cluster: &LocalCluster,
+    cluster: &mut LocalCluster,
     common: &Common,
 ) -> Result<Option<SecurityFiles>> {
     match cluster.state_if_any()? {
@@ -139,7 +139,11 @@ fn security(
             cluster.data().display()
         ))
         .into()),
-        _ => common.install_local_credentials().map(|()| None),
+        _ => {
+            common.load_local_credentials()?;
+            *cluster = cluster.clone().with_credentials(common.credentials());
+            Ok(None)
+        }
     }
 }
 

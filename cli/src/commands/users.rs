@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use authentication::scram::{random_salt, salted_password};
 use clap::{Args, Subcommand};
-use client::{Client, Credentials, check};
+use client::{Client, check};
 use kafka::messages::alter_user_scram_credentials::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -99,14 +99,14 @@ impl Users {
             Self::Set(password) | Self::SetPassword(password) => {
                 let mechanisms = password.user.mechanisms(&existing)?;
                 password.store(&mut client, &mechanisms).await?;
-                if password.user.is_current(&mechanisms) {
+                if password.user.is_current(common, &mechanisms) {
                     common.output().note("this command logs in as that user; put the new password into its client properties");
                 }
                 (password.user, mechanisms, "changed the password of")
             }
             Self::Delete { user, yes } => {
                 let mechanisms = user.mechanisms(&existing)?;
-                if !yes && user.is_current(&mechanisms) {
+                if !yes && user.is_current(common, &mechanisms) {
                     return Err(Usage::new(format!(
                         "this command logs in as {:?}, so deleting that user locks you out; pass \
                          --yes if another administrator exists",
@@ -148,8 +148,8 @@ pub(super) fn reject_principal(name: &str) -> Result<(), Usage> {
 
 impl User {
     /// Whether this command logs in with one of these credentials.
-    fn is_current(&self, mechanisms: &[ScramMechanism]) -> bool {
-        mechanisms.iter().any(|it| Credentials::current().logs_in_as(&self.name, it.name()))
+    fn is_current(&self, common: &Common, mechanisms: &[ScramMechanism]) -> bool {
+        mechanisms.iter().any(|it| common.credentials().logs_in_as(&self.name, it.name()))
     }
 
     /// The mechanisms to change for an existing user.

@@ -178,7 +178,7 @@ impl Controllers {
                     )
                 }
             };
-        let credentials = tool_credentials(&secret, &cluster_id);
+        let credentials = tool_credentials(&secret, &cluster_id, &bootstrap.credentials);
         let endpoints: Vec<String> = known.values().cloned().collect();
         let quorum = describe_quorum(&endpoints, &cluster_id, &credentials).await;
         quorum.check_secret()?;
@@ -206,8 +206,9 @@ impl Controllers {
         let mut quorum = cluster.describe_quorum().await?;
         if quorum.view.is_none() {
             // All locally configured controllers may have been replaced. Ask the brokers for the current ones.
-            let told =
-                async { QuorumView::fetch(&mut Client::connect(&state.bootstrap()).await?).await };
+            let told = async {
+                QuorumView::fetch(&mut Client::connect(&cluster.bootstrap()?).await?).await
+            };
             if let Ok(Ok(Some(view))) = timeout(CONNECT_TIMEOUT, told).await {
                 quorum = view.ask(&state.cluster_id, &credentials).await;
             }

@@ -54,7 +54,7 @@ impl ListenerSecurity {
             let key = setting!("delegation.token.secret.key");
             if settings.get(key).is_some_and(|it| !it.is_empty()) {
                 return Err(scope.error(
-                    key,
+                    key.name(),
                     "delegation tokens are not supported",
                     "remove the setting",
                 ));

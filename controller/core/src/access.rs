@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use config::{Settings, setting};
+use config::{Setting, Settings, setting};
 use grpc::ForwardedClient;
 use grpc::auth::{Peer, Role};
 use metadata::control::TopicSelector;
@@ -31,7 +31,7 @@ pub struct AccessOptions {
 
 impl AccessOptions {
     pub fn new(settings: &Settings) -> Self {
-        let read = |key| u64::from(settings.get(key).unsigned_abs());
+        let read = |key: Setting<i32>| u64::from(settings.get(key).unsigned_abs());
         let seconds = read(setting!("controller.quota.window.num"))
             * read(setting!("controller.quota.window.size.seconds"));
         Self {

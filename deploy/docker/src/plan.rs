@@ -190,11 +190,14 @@ impl<'a> Container<'a> {
         if self.untouched {
             settings.push(("advertised.listeners", "PLAINTEXT://localhost:9092".to_owned()));
         }
-        let known = ["controller.quorum.bootstrap.servers", "controller.quorum.voters"];
-        if both && !known.iter().any(|key| has(self.settings, key)) {
+        let known: [&Key; _] = [
+            setting!("controller.quorum.bootstrap.servers").into(),
+            setting!("controller.quorum.voters").into(),
+        ];
+        if both && !known.into_iter().any(|key| has(self.settings, key)) {
             // The controller in this container knows the others.
             let host = specific(&self.control.host).unwrap_or("127.0.0.1");
-            settings.push((known[0], format!("{host}:{}", self.control.port)));
+            settings.push((known[0].name, format!("{host}:{}", self.control.port)));
         }
         let data = match self.settings.is_set(setting!("log.dirs"))
             || self.settings.is_set(setting!("log.dir"))
@@ -225,7 +228,10 @@ impl<'a> Container<'a> {
         }
         let voters = "controller.quorum.voters";
         let founders = self.voters().join(",");
-        if !self.zookeeper && !has(self.settings, voters) && !founders.is_empty() {
+        if !self.zookeeper
+            && !has(self.settings, setting!("controller.quorum.voters"))
+            && !founders.is_empty()
+        {
             settings.push((voters, founders));
         }
         let data = match self.settings.get(setting!("metadata.log.dir")) {
@@ -268,7 +274,8 @@ impl<'a> Container<'a> {
 
     /// Who founds the quorum, from whichever variable says it. Without any, this container does.
     fn voters(&self) -> Vec<String> {
-        let list = |key| self.settings.get(key).into_iter().map(str::to_owned).collect();
+        let list =
+            |key: Setting<List>| self.settings.get(key).into_iter().map(str::to_owned).collect();
         let given: Vec<String> = list(setting!("controller.quorum.voters"));
         if !given.is_empty() {
             return given;

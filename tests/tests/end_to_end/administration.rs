@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::Client;
+use client::{Bootstrap, Client};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -141,8 +141,9 @@ fn random_commands_keep_the_quorum_and_the_minimum_isr() {
 
         let runtime = Runtime::new().unwrap();
         let addresses = cluster.bootstrap.split(',').take(RUNNING.len());
-        let mut clients: Vec<Client> =
-            addresses.map(|it| runtime.block_on(Client::connect(it)).unwrap()).collect();
+        let mut clients: Vec<Client> = addresses
+            .map(|it| runtime.block_on(Client::connect(&Bootstrap::plaintext(it))).unwrap())
+            .collect();
         let error = runtime.block_on(clients[0].unregister_broker(2)).unwrap_err().to_string();
         assert!(error.contains("1 of 3 in sync"), "{error}");
         let balanced = cluster.janus("topics move --balance --dry-run").run().success();

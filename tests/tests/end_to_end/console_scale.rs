@@ -6,7 +6,7 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use client::{Client, NewTopic};
+use client::{Bootstrap, Client, NewTopic};
 use serde_json::Value;
 use tests::{Browser, Cluster, Mode, report, with_cluster_in};
 
@@ -69,7 +69,8 @@ fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {
-            let mut client = Client::connect(&cluster.bootstrap).await.unwrap();
+            let mut client =
+                Client::connect(&Bootstrap::plaintext(&cluster.bootstrap)).await.unwrap();
             for number in 0..TOPICS {
                 let topic = NewTopic {
                     name: format!("topic-{number:04}"),

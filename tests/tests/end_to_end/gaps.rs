@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use client::Bootstrap;
 use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, SHORT_TIMEOUTS, eventually, report, with_cluster};
 use tokio::runtime::Runtime;
@@ -31,8 +32,10 @@ struct Loads {
 
 impl Loads {
     async fn start(cluster: &Cluster) -> Self {
-        let options =
-            |topic: &str| LoadOptions { rate: 500, ..LoadOptions::new(&cluster.bootstrap, topic) };
+        let options = |topic: &str| LoadOptions {
+            rate: 500,
+            ..LoadOptions::new(&Bootstrap::plaintext(&cluster.bootstrap), topic)
+        };
         let stock = LoadOptions { client: Vec::new(), ..options("stock") };
         Self {
             prompt: Load::start(options("prompt")).await.unwrap(),

@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use client::Bootstrap;
 use history::Judgement;
 use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, eventually, report};
@@ -23,7 +24,7 @@ pub(crate) fn under(
     cluster: &Cluster,
     test: impl FnOnce(&Load),
 ) -> LoadReport {
-    run(kind(LoadOptions::new(&cluster.bootstrap, "orders")), test)
+    run(kind(LoadOptions::new(&Bootstrap::plaintext(&cluster.bootstrap), "orders")), test)
 }
 
 /// Runs a load while the test does something, and judges.

@@ -4,8 +4,11 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::time::Duration;
 
+use client::{Bootstrap, Client, Credentials};
+use kafka::messages::MetadataRequest;
 use serde_json::Value;
 use tests::{
     Browser, Cluster, Mode, Program, eventually, http, janus, with_cluster, with_cluster_in,
@@ -266,6 +269,27 @@ fn soak_starting_with_an_outdated_password_names_the_file_to_update() {
         let updated = read(cluster, "client.properties").replace(&old, "changed");
         fs::write(cluster.data().join("client.properties"), updated).unwrap();
         cluster.janus("up --detach").success();
+    });
+}
+
+#[test]
+fn clients_in_one_process_have_their_own_credentials() {
+    with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let connect = |path: &Path| {
+            let bootstrap = Bootstrap::new(&cluster.bootstrap, &Credentials::read(path).unwrap());
+            runtime.block_on(Client::connect(&bootstrap))
+        };
+        let (right, wrong) =
+            (cluster.data().join("client.properties"), cluster.data().join("wrong"));
+        let password = read(cluster, "security/admin.password");
+        fs::write(&wrong, read(cluster, "client.properties").replace(&password, "wrong")).unwrap();
+
+        let mut administrator = connect(&right).unwrap();
+        let error = connect(&wrong).unwrap_err().to_string();
+        assert!(error.contains("cannot authenticate"), "{error}");
+        // This opens a new connection.
+        runtime.block_on(administrator.call_broker(1, &MetadataRequest::default())).unwrap();
     });
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use client::Client;
+use client::{Bootstrap, Client};
 use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::delete_topics::DeleteTopicState;
 use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest};
@@ -139,7 +139,12 @@ impl Changes {
     ) {
         let (begin, mut unanswered) = (Instant::now(), false);
         loop {
-            let answer = async { Client::connect(bootstrap).await?.call_controller(request).await };
+            let answer = async {
+                Client::connect(&Bootstrap::plaintext(bootstrap))
+                    .await?
+                    .call_controller(request)
+                    .await
+            };
             match answer.await.map(|answer| ErrorCode::from(code(&answer))) {
                 Ok(ErrorCode::None) => break,
                 Ok(error) if unanswered && error == done_before => break,

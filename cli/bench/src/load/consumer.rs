@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ::client::Bootstrap;
 use anyhow::{Context, Result};
 use hdrhistogram::Histogram;
 use lab::client::{self, Settings};
@@ -78,7 +79,11 @@ pub(crate) fn settings() -> Settings {
 }
 
 /// A consumer that has all partitions of a topic, from the beginning.
-pub(crate) fn assigned(bootstrap: &str, topic: &str, partitions: i32) -> Result<BaseConsumer> {
+pub(crate) fn assigned(
+    bootstrap: &Bootstrap,
+    topic: &str,
+    partitions: i32,
+) -> Result<BaseConsumer> {
     let mut config = client::config(bootstrap, &settings());
     // librdkafka requires a group ID even with manual assignment.
     config.set("group.id", "bench");

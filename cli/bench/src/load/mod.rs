@@ -15,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
+use client::Bootstrap;
 use hdrhistogram::Histogram;
 
 use crate::cluster::Server;
@@ -135,7 +136,7 @@ impl Load {
     }
 
     /// Runs it on a topic of its own.
-    pub(crate) async fn run(&self, bootstrap: &str, servers: Vec<Server>) -> Result<Outcome> {
+    pub(crate) async fn run(&self, bootstrap: &Bootstrap, servers: Vec<Server>) -> Result<Outcome> {
         let topic = self.create_topic(bootstrap).await?;
         write_back().await?;
         let outcome = self.run_on(&topic, servers).await;
@@ -144,7 +145,7 @@ impl Load {
         left.map(|()| outcome)
     }
 
-    pub(crate) async fn create_topic(&self, bootstrap: &str) -> Result<Topic> {
+    pub(crate) async fn create_topic(&self, bootstrap: &Bootstrap) -> Result<Topic> {
         Topic::create(bootstrap, &name(), self.partitions, self.topic_settings).await
     }
 
@@ -178,7 +179,7 @@ impl Load {
 
     fn measure(
         &self,
-        bootstrap: &str,
+        bootstrap: &Bootstrap,
         topic: &str,
         servers: Vec<Server>,
         cancelled: Arc<AtomicBool>,
@@ -227,7 +228,7 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn start(
-        bootstrap: &str,
+        bootstrap: &Bootstrap,
         topic: &str,
         partitions: i32,
         run: u64,

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ::client::Bootstrap;
 use anyhow::{Context, Result, bail};
 use hdrhistogram::Histogram;
 use lab::client::{self, Settings};
@@ -144,7 +145,7 @@ pub(crate) fn settings(load: &Load) -> Settings {
 }
 
 impl Producer {
-    pub(crate) fn new(load: &Load, bootstrap: &str, topic: &str, run: u64) -> Result<Self> {
+    pub(crate) fn new(load: &Load, bootstrap: &Bootstrap, topic: &str, run: u64) -> Result<Self> {
         let deliveries = Deliveries::default();
         let producer: BaseProducer<Deliveries> = client::config(bootstrap, &settings(load))
             .create_with_context(deliveries.clone())

@@ -22,7 +22,7 @@ use crate::process::{Process, Signal};
 use crate::secure::{SecurityFiles, scram_argument, write_private};
 use crate::state::{Role, Server, ServerId, endpoints};
 use crate::{ready, stop, tail, zookeeper};
-use client::{ClientError, Connection};
+use client::{Bootstrap, ClientError, Connection, Credentials};
 
 mod java;
 mod properties;
@@ -75,6 +75,7 @@ pub struct KafkaCluster {
     version: String,
     folder: PathBuf,
     servers: Vec<Server>,
+    credentials: Credentials,
     /// Reserves the ports, including those of stopped servers.
     _claims: Claims,
 }
@@ -149,7 +150,8 @@ impl KafkaCluster {
             ports::choose(0, sizes).context("no free ports for Apache Kafka")?;
         let folder =
             std::path::absolute(folder).context("cannot determine the current directory")?;
-        let cluster = Self { options, version, folder, servers, _claims: claims };
+        let credentials = crate::secure::administrator(options.security.as_ref())?;
+        let cluster = Self { options, version, folder, servers, credentials, _claims: claims };
         for server in &cluster.servers {
             cluster.write_files(server)?;
         }
@@ -175,8 +177,8 @@ impl KafkaCluster {
     }
 
     /// `HOST:PORT,...` of all brokers.
-    pub fn bootstrap(&self) -> String {
-        endpoints(self.of_role(Role::Broker))
+    pub fn bootstrap(&self) -> Bootstrap {
+        Bootstrap::new(endpoints(self.of_role(Role::Broker)), &self.credentials)
     }
 
     /// `HOST:PORT,...` of its ZooKeeper servers, empty without any.
@@ -224,7 +226,7 @@ impl KafkaCluster {
         let brokers = started.iter().filter(|id| id.role == Role::Broker);
         let brokers: Vec<i32> = brokers.map(|id| id.id).collect();
         for id in started {
-            while !serves(self.server(id)?, &brokers).await {
+            while !serves(self.server(id)?, &self.credentials, &brokers).await {
                 let told = tail::of_log(&self.log(id));
                 if !self.server(id)?.is_alive() {
                     // A restarted Kafka 3 broker exits while its previous ZooKeeper session is still alive, so it has
@@ -352,16 +354,16 @@ impl Drop for KafkaCluster {
     }
 }
 
-async fn serves(server: &Server, brokers: &[i32]) -> bool {
+async fn serves(server: &Server, credentials: &Credentials, brokers: &[i32]) -> bool {
     let endpoint = server.endpoint();
     match server.id.role {
         Role::ZooKeeper => zookeeper::part(&endpoint).await.is_some(),
         // A secured controller has no SASL: rejecting the login shows that it serves.
         Role::Controller => matches!(
-            Connection::open(&endpoint, ANSWER_TIMEOUT).await,
+            Connection::open(&endpoint, credentials, ANSWER_TIMEOUT).await,
             Ok(_) | Err(ClientError::Authentication { .. })
         ),
-        Role::Broker => match Connection::open(&endpoint, ANSWER_TIMEOUT).await {
+        Role::Broker => match Connection::open(&endpoint, credentials, ANSWER_TIMEOUT).await {
             Ok(mut connection) => ready::knows(&mut connection, brokers).await.unwrap_or(false),
             Err(_) => false,
         },

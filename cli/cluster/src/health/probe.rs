@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use client::Bootstrap;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -57,7 +58,7 @@ pub struct Probe {
 #[derive(Debug)]
 enum Target {
     Local(LocalCluster),
-    Remote { bootstrap: String, secret: Option<Secret> },
+    Remote { bootstrap: Bootstrap, secret: Option<Secret> },
 }
 
 impl LocalCluster {
@@ -69,7 +70,7 @@ impl LocalCluster {
 
 impl Status {
     /// The health of a remote cluster. It is an error if no broker responds.
-    pub async fn fetch(bootstrap: &str, secret: Option<&Secret>) -> Result<Self> {
+    pub async fn fetch(bootstrap: &Bootstrap, secret: Option<&Secret>) -> Result<Self> {
         let status = Probe::remote(bootstrap, secret.cloned()).status().await?;
         match status.unreachable() {
             Some(problem) => bail!("{problem}"),
@@ -90,15 +91,19 @@ impl Probe {
     }
 
     /// `bootstrap` is `HOST:PORT,...` of any Kafka cluster. With its secret, a Janus cluster's controllers are asked too.
-    pub fn remote(bootstrap: &str, secret: Option<Secret>) -> Self {
-        Self::new(Target::Remote { bootstrap: bootstrap.to_owned(), secret })
+    pub fn remote(bootstrap: &Bootstrap, secret: Option<Secret>) -> Self {
+        Self::new(Target::Remote { bootstrap: bootstrap.clone(), secret })
     }
 
     fn new(target: Target) -> Self {
+        let credentials = match &target {
+            Target::Local(cluster) => cluster.client_credentials.clone(),
+            Target::Remote { bootstrap, .. } => bootstrap.credentials.clone(),
+        };
         Self {
             target,
             known_brokers: Vec::new(),
-            connections: Connections::default(),
+            connections: Connections::new(credentials),
             response_timeout: RESPONSE_TIMEOUT,
             controllers: None,
         }
@@ -145,7 +150,7 @@ impl Probe {
                 if let Some((secret, (id, addresses))) =
                     secret.as_ref().zip(self.controllers.as_ref())
                 {
-                    round.credentials = Some(tool_credentials(secret, id));
+                    round.credentials = Some(tool_credentials(secret, id, &bootstrap.credentials));
                     round.seen.named_cluster_id = Some(id.clone());
                     addresses.iter().for_each(|address| round.ask_controller(address));
                 }
@@ -335,7 +340,9 @@ impl<'a> Round<'a> {
             return;
         }
         if let Some((secret, cluster_id)) = self.secret.zip(listing.cluster_id.as_deref()) {
-            self.credentials.get_or_insert_with(|| tool_credentials(secret, cluster_id));
+            self.credentials.get_or_insert_with(|| {
+                tool_credentials(secret, cluster_id, &self.connections.credentials)
+            });
         }
         for (id, broker) in &listing.brokers {
             if self.seen.local_server(ServerId::broker(*id)).is_none() {

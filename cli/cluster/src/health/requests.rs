@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
-use client::{CALL_TIMEOUT, ClientError, Connection, Disks};
+use client::{CALL_TIMEOUT, ClientError, Connection, Credentials, Disks};
 use config::{Source, compared};
 use kafka::messages::describe_configs::DescribeConfigsResource;
 use kafka::messages::{DescribeConfigsRequest, MetadataRequest};
@@ -22,10 +22,17 @@ const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 
 /// Idle connections to brokers, so that repeated probes do not log in again.
-#[derive(Debug, Default)]
-pub(super) struct Connections(Mutex<BTreeMap<String, Vec<Connection>>>);
+#[derive(Debug)]
+pub(super) struct Connections {
+    pub credentials: Credentials,
+    idle: Mutex<BTreeMap<String, Vec<Connection>>>,
+}
 
 impl Connections {
+    pub(super) fn new(credentials: Credentials) -> Self {
+        Self { credentials, idle: Mutex::default() }
+    }
+
     pub(super) fn retain(&self, keep: impl Fn(&String) -> bool) {
         self.idle().retain(|address, _| keep(address));
     }
@@ -44,11 +51,11 @@ impl Connections {
                 Err(_) => {}
             }
         }
-        let mut connection = Connection::open(address, limit).await?;
+        let mut connection = Connection::open(address, &self.credentials, limit).await?;
         let listing = list_brokers(&mut connection).await.map_err(|error| match error {
             error if is_timeout(&error) => error.into(),
             // A SASL listener responds to ApiVersions, and closes the connection at any other request.
-            ClientError::Unreachable { .. } if !client::Credentials::current().has_login() => {
+            ClientError::Unreachable { .. } if !self.credentials.has_login() => {
                 let advice =
                     "if the listener requires SASL, pass credentials with --command-config";
                 Failure { contact: Contact::Silent, message: format!("{error} ({advice})") }
@@ -170,7 +177,7 @@ impl Connections {
         let idle = self.idle().get_mut(address).and_then(Vec::pop);
         match idle {
             Some(connection) => Ok(connection),
-            None => Connection::open(address, CALL_TIMEOUT).await,
+            None => Connection::open(address, &self.credentials, CALL_TIMEOUT).await,
         }
     }
 
@@ -180,7 +187,7 @@ impl Connections {
     }
 
     fn idle(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Connection>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,7 +6,7 @@ use kafka::messages::ListGroupsRequest;
 use kafka::messages::list_groups::ListedGroup;
 use serde::Serialize;
 
-use super::{Gap, GapKind, Listing, from_all_brokers, links_to};
+use super::{Gap, GapKind, Listing, from_all_brokers};
 use crate::flow::Progress;
 use crate::observe::Observer;
 
@@ -46,7 +46,7 @@ impl GroupRow {
 impl Observer {
     pub(crate) async fn list_groups(&self, find: &str) -> Listing<GroupRow> {
         let layout = self.known().layout.clone();
-        let (mut links, request) = (links_to(&layout), ListGroupsRequest::default());
+        let (mut links, request) = (self.links_to(&layout), ListGroupsRequest::default());
         let listed = from_all_brokers(&mut links, "groups", &request, |broker, response| {
             let rows = response.groups.iter().map(|it| GroupRow::new(broker, it));
             (response.error_code, rows.collect())

@@ -126,12 +126,12 @@ impl Observer {
         link.prefer_unfenced(&layout);
         link
     }
-}
 
-fn links_to(layout: &Layout) -> Links {
-    let mut links = Links::new(REQUEST_TIMEOUT);
-    links.follow(layout);
-    links
+    fn links_to(&self, layout: &Layout) -> Links {
+        let mut links = Links::new(&self.bootstrap.credentials, REQUEST_TIMEOUT);
+        links.follow(layout);
+        links
+    }
 }
 
 /// Asks all brokers at once for the `things` that they coordinate. `rows` returns the error code and the rows of

@@ -8,7 +8,7 @@ use kafka::messages::describe_transactions::TransactionState;
 use kafka::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 use serde::Serialize;
 
-use super::{Gap, GapKind, Listing, from_all_brokers, links_to};
+use super::{Gap, GapKind, Listing, from_all_brokers};
 use crate::links::Links;
 use crate::observe::Observer;
 
@@ -62,7 +62,7 @@ impl TransactionRow {
 impl Observer {
     pub(crate) async fn list_transactions(&self, find: &str) -> Transactions {
         let layout = self.known().layout.clone();
-        let (mut links, request) = (links_to(&layout), ListTransactionsRequest::default());
+        let (mut links, request) = (self.links_to(&layout), ListTransactionsRequest::default());
         let listed = from_all_brokers(&mut links, "transactions", &request, |broker, response| {
             let rows = response.transaction_states.iter().map(|it| TransactionRow {
                 transactional_id: it.transactional_id.to_string(),

@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ::client::Bootstrap;
 use anyhow::{Context, bail, ensure};
 use serde::Serialize;
 use tokio::task::JoinHandle;
@@ -54,7 +55,7 @@ pub const RECORDS_MAX: u64 = 5_000_000;
 #[derive(Debug, Clone)]
 pub struct LoadOptions {
     /// `HOST:PORT,...` of any Kafka cluster.
-    pub bootstrap: String,
+    pub bootstrap: Bootstrap,
     /// The topic; created if it is not there.
     pub topic: String,
     /// Partitions to create it with.
@@ -91,9 +92,9 @@ pub struct LoadOptions {
 
 impl LoadOptions {
     /// 1000 records of 100 bytes a second, two producers, one reader, a group of two.
-    pub fn new(bootstrap: &str, topic: &str) -> LoadOptions {
+    pub fn new(bootstrap: &Bootstrap, topic: &str) -> LoadOptions {
         LoadOptions {
-            bootstrap: bootstrap.to_owned(),
+            bootstrap: bootstrap.clone(),
             topic: topic.to_owned(),
             partitions: 6,
             replication_factor: None,

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Change, Client, Resource};
+use client::{Bootstrap, Change, Client, Resource};
 use tokio::task::JoinSet;
 
 use crate::gap::{Gaps, Silence};
@@ -22,7 +22,7 @@ const FIRST_VALUE: u64 = 60_001;
 #[derive(Debug)]
 pub(super) struct Requests {
     clock: RunClock,
-    bootstrap: String,
+    bootstrap: Bootstrap,
     topic: String,
     gaps: Arc<Mutex<Gaps>>,
     writes: Arc<Mutex<Vec<Write>>>,
@@ -61,7 +61,7 @@ fn lost(writes: &[Write], now: Option<u64>) -> Option<u64> {
 
 impl Requests {
     /// Starts altering the topic's configuration.
-    pub(super) fn begin(bootstrap: String, topic: String, clock: RunClock) -> Self {
+    pub(super) fn begin(bootstrap: Bootstrap, topic: String, clock: RunClock) -> Self {
         let gaps = Arc::new(Mutex::new(Gaps::new(1)));
         let writes = Arc::<Mutex<Vec<Write>>>::default();
         let mut asking = JoinSet::new();
@@ -113,7 +113,7 @@ impl Requests {
 }
 
 async fn ask_on_schedule(
-    bootstrap: String,
+    bootstrap: Bootstrap,
     topic: String,
     clock: RunClock,
     gaps: Arc<Mutex<Gaps>>,
@@ -147,14 +147,14 @@ async fn ask_on_schedule(
 }
 
 /// Sets the key through the first broker that responds.
-async fn change(bootstrap: &str, topic: &str, value: u64) -> anyhow::Result<()> {
+async fn change(bootstrap: &Bootstrap, topic: &str, value: u64) -> anyhow::Result<()> {
     let change = Change::Set(KEY.into(), value.to_string());
     let mut client = Client::connect(bootstrap).await?;
     client.alter_configs(&Resource::topic(topic), &[change]).await
 }
 
 /// The current value of the key.
-async fn value(bootstrap: &str, topic: &str) -> anyhow::Result<Option<u64>> {
+async fn value(bootstrap: &Bootstrap, topic: &str) -> anyhow::Result<Option<u64>> {
     let mut client = Client::connect(bootstrap).await?;
     let configs = client.describe_configs(&Resource::topic(topic)).await?;
     let found = configs.iter().find(|config| config.name == KEY);

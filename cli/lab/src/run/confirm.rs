@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use client::{Client, ClientError, Connection};
+use client::{Bootstrap, Client, ClientError, Connection};
 use cluster::{Role, ServerId};
 use futures::future::join_all;
 use kafka::messages::MetadataRequest;
@@ -35,7 +35,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Where the servers of a cluster listen.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Endpoints {
-    addresses: BTreeMap<ServerId, String>,
+    addresses: BTreeMap<ServerId, Bootstrap>,
     /// The lab signals the processes itself, and the operating system has confirmed each signal.
     own_processes: bool,
 }
@@ -45,16 +45,18 @@ impl Endpoints {
     /// response during a fault would prove nothing.
     pub(super) async fn find(system: &dyn System) -> Result<Self> {
         let servers = system.servers()?.into_iter().map(|(id, _)| id);
+        let bootstrap = system.bootstrap()?;
         if system.description().is_none() {
-            let addresses = servers.filter_map(|id| Some((id, system.endpoint(id)?))).collect();
+            let addresses =
+                servers.filter_map(|id| Some((id, bootstrap.at(system.endpoint(id)?)))).collect();
             return Ok(Self { addresses, own_processes: true });
         }
-        let metadata = Client::connect(&system.bootstrap()?).await?.metadata(Some(&[])).await?;
+        let metadata = Client::connect(&bootstrap).await?.metadata(Some(&[])).await?;
         let mut addresses = BTreeMap::new();
         for id in servers {
             let broker = metadata.brokers.iter().find(|it| it.node_id == id.id);
             let broker = broker.with_context(|| format!("the cluster does not list {id}"))?;
-            let address = format!("{}:{}", broker.host, broker.port);
+            let address = bootstrap.at(format!("{}:{}", broker.host, broker.port));
             ensure!(responds_in_time(id, &address).await, "{id} does not respond at {address}");
             addresses.insert(id, address);
         }
@@ -63,7 +65,11 @@ impl Endpoints {
 
     /// Adds the servers that have joined since, such as a replacement broker.
     pub(super) fn add(&mut self, system: &dyn System, servers: &[ServerId]) {
-        self.addresses.extend(servers.iter().filter_map(|id| Some((*id, system.endpoint(*id)?))));
+        self.addresses.extend(
+            servers
+                .iter()
+                .filter_map(|id| Some((*id, system.bootstrap().ok()?.at(system.endpoint(*id)?)))),
+        );
     }
 
     /// Connects to brokers of a described cluster that are about to be signalled.
@@ -71,7 +77,10 @@ impl Endpoints {
         let targets = self.addresses.iter();
         let targets = targets.filter(|(id, _)| !self.own_processes && servers.contains(id));
         let opened = targets.map(|(id, address)| async move {
-            Some((*id, Connection::open(address, RESPONSE_TIMEOUT).await.ok()?))
+            Some((
+                *id,
+                Connection::open(address, &address.credentials, RESPONSE_TIMEOUT).await.ok()?,
+            ))
         });
         Connections(join_all(opened).await.into_iter().flatten().collect())
     }
@@ -165,7 +174,7 @@ impl Watch {
 /// Whether a connection fails during the fault, or the server is silent when the fault is `over`.
 async fn stops_responding(
     server: ServerId,
-    address: &str,
+    address: &Bootstrap,
     own_process: bool,
     mut over: watch::Receiver<bool>,
 ) -> bool {
@@ -194,19 +203,19 @@ async fn stops_responding(
     }
 }
 
-async fn responds_in_time(server: ServerId, address: &str) -> bool {
+async fn responds_in_time(server: ServerId, address: &Bootstrap) -> bool {
     timeout(RESPONSE_TIMEOUT, responds(server, address)).await.unwrap_or(false)
 }
 
 /// False if the connection fails. Does not return while the server is paused.
-async fn responds(server: ServerId, address: &str) -> bool {
+async fn responds(server: ServerId, address: &Bootstrap) -> bool {
     if server.role == Role::Broker {
         // A request, because a proxy in front of a dead broker still accepts connections.
-        let opened = Connection::open(address, PROBE_TIMEOUT).await;
+        let opened = Connection::open(address, &address.credentials, PROBE_TIMEOUT).await;
         return !matches!(opened, Err(ClientError::Unreachable { .. }));
     }
     // Whatever its protocol, a running server greets a client or closes an ended connection.
-    let Ok(mut stream) = TcpStream::connect(address).await else { return false };
+    let Ok(mut stream) = TcpStream::connect(&**address).await else { return false };
     stream.shutdown().await.is_ok() && stream.read(&mut [0]).await.is_ok()
 }
 
@@ -222,7 +231,7 @@ mod tests {
         let (running, paused, killed) = (listen().await, listen().await, listen().await);
         let servers = [1, 2, 3].map(ServerId::controller);
         let addresses = [&running, &paused, &killed].map(|it| it.local_addr().unwrap().to_string());
-        let addresses = servers.into_iter().zip(addresses).collect();
+        let addresses = servers.into_iter().zip(addresses.map(Bootstrap::plaintext)).collect();
         let endpoints = Endpoints { addresses, own_processes: false };
         drop(killed);
         tokio::spawn(async move { while running.accept().await.is_ok() {} });

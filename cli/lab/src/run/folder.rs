@@ -317,7 +317,7 @@ mod tests {
             let text =
                 "name = 'A'\nbootstrap = ''\nsession_ms = 1\nbrokers = [1]\nstart = ''\nkill = ";
             fs::write(&file, format!("{text}{kill}")).unwrap();
-            let system = crate::system::Described::read(&file).unwrap();
+            let system = crate::system::Described::read(&file, &Default::default()).unwrap();
             let identity = system.description().unwrap().identity.clone();
             folder.register(&[(&system, identity)]).map_err(|error| error.to_string())
         };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Client, Connection};
+use client::{Bootstrap, Client, Connection};
 use kafka::messages::metadata::MetadataRequestTopic;
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
 use kafka::messages::{MetadataRequest, OffsetFetchRequest};
@@ -114,11 +114,11 @@ pub(super) struct MetadataWatcher {
 }
 
 impl MetadataWatcher {
-    pub(super) fn begin(bootstrap: &str, topic: &str, group: &str, clock: RunClock) -> Self {
+    pub(super) fn begin(bootstrap: &Bootstrap, topic: &str, group: &str, clock: RunClock) -> Self {
         let said = Arc::<Mutex<Said>>::default();
         let mut asking = JoinSet::new();
         for broker in bootstrap.split(',') {
-            let (broker, topic) = (broker.trim().to_owned(), topic.to_owned());
+            let (broker, topic) = (bootstrap.at(broker.trim()), topic.to_owned());
             let said = said.clone();
             asking.spawn(async move {
                 loop {
@@ -128,7 +128,7 @@ impl MetadataWatcher {
                 }
             });
         }
-        let (bootstrap, group, noted) = (bootstrap.to_owned(), group.to_owned(), said.clone());
+        let (bootstrap, group, noted) = (bootstrap.clone(), group.to_owned(), said.clone());
         asking.spawn(async move {
             loop {
                 let _ = ask_for_offsets(&bootstrap, &group, &noted).await;
@@ -144,12 +144,12 @@ impl MetadataWatcher {
 }
 
 async fn ask_for_leaders(
-    broker: &str,
+    broker: &Bootstrap,
     topic: &str,
     clock: RunClock,
     said: &Mutex<Said>,
 ) -> anyhow::Result<()> {
-    let mut connection = Connection::open(broker, TIMEOUT).await?;
+    let mut connection = Connection::open(broker, &broker.credentials, TIMEOUT).await?;
     let wanted = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![wanted]), ..Default::default() };
     loop {
@@ -168,7 +168,11 @@ async fn ask_for_leaders(
     }
 }
 
-async fn ask_for_offsets(bootstrap: &str, group: &str, said: &Mutex<Said>) -> anyhow::Result<()> {
+async fn ask_for_offsets(
+    bootstrap: &Bootstrap,
+    group: &str,
+    said: &Mutex<Said>,
+) -> anyhow::Result<()> {
     let mut client = Client::connect(bootstrap).await?;
     let wanted =
         OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };

@@ -88,7 +88,9 @@ pub(super) async fn is_gone(system: &dyn System, topic: &str) -> bool {
             Client::connect(&bootstrap).await.ok()?.metadata(Some(&[])).await.ok()?.brokers;
         for broker in &brokers {
             let mut client =
-                Client::connect(&format!("{}:{}", broker.host, broker.port)).await.ok()?;
+                Client::connect(&bootstrap.at(format!("{}:{}", broker.host, broker.port)))
+                    .await
+                    .ok()?;
             let metadata = client.cached_metadata(Some(&[topic.to_owned()])).await.ok()?;
             let error = ErrorCode::from(metadata.topics.first()?.error_code);
             (error == ErrorCode::UnknownTopicOrPartition).then_some(())?;

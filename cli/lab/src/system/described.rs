@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use client::Client;
+use client::{Bootstrap, Client, Credentials};
 use cluster::{Mode, Network, ServerId, Status};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -57,6 +57,9 @@ const RESERVED_IDS: [&str; 5] = ["janus", "raft", "raft-2", "zookeeper", "zookee
 struct File {
     name: String,
     bootstrap: String,
+    /// A client properties file, relative to the description.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command_config: Option<PathBuf>,
     session_ms: u32,
     brokers: Vec<i32>,
     up: Option<String>,
@@ -86,6 +89,7 @@ pub struct Description {
 #[derive(Debug)]
 pub struct Described {
     file: File,
+    bootstrap: Bootstrap,
     description: Description,
     folder: PathBuf,
     /// The pids of the running brokers, 0 if unknown. `None` while the lab is not controlling the cluster.
@@ -94,8 +98,8 @@ pub struct Described {
 }
 
 impl Described {
-    /// Reads the description.
-    pub fn read(path: &Path) -> Result<Self> {
+    /// Reads the description. `credentials` apply unless it names its own.
+    pub fn read(path: &Path, credentials: &Credentials) -> Result<Self> {
         let shown = path.display();
         let text = text::read(path)?;
         let file: File =
@@ -115,7 +119,22 @@ impl Described {
             is_running: file.up.is_none(),
             identity: serde_json::json!({ "file": file, "directory": folder.to_string_lossy() }),
         };
-        Ok(Self { file, description, folder, pids: Mutex::default(), was_reached: false.into() })
+        let own = file.command_config.as_ref().map(|it| Credentials::read(&folder.join(it)));
+        let own = own.transpose().with_context(|| format!("{shown}: invalid command_config"))?;
+        if own.as_ref().is_some_and(Credentials::uses_tokens) {
+            bail!(
+                "{shown}: the lab does not support OAUTHBEARER; use SCRAM, PLAIN or a certificate"
+            );
+        }
+        let bootstrap = Bootstrap::new(&file.bootstrap, own.as_ref().unwrap_or(credentials));
+        Ok(Self {
+            file,
+            bootstrap,
+            description,
+            folder,
+            pids: Mutex::default(),
+            was_reached: false.into(),
+        })
     }
 
     async fn run(&self, command: &str, id: Option<i32>) -> Result<String> {
@@ -151,7 +170,7 @@ impl Described {
     }
 
     async fn check_brokers(&self) -> Result<()> {
-        let File { bootstrap, brokers, .. } = &self.file;
+        let (bootstrap, brokers) = (&self.bootstrap, &self.file.brokers);
         let shown = self.description.path.display();
         let listed = async { Client::connect(bootstrap).await?.metadata(Some(&[])).await };
         let listed = tokio::time::timeout(CONTACT_TIMEOUT, listed).await;
@@ -237,8 +256,8 @@ impl System for Described {
         Ok(())
     }
 
-    fn bootstrap(&self) -> Result<String> {
-        Ok(self.file.bootstrap.clone())
+    fn bootstrap(&self) -> Result<Bootstrap> {
+        Ok(self.bootstrap.clone())
     }
 
     fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
@@ -253,7 +272,7 @@ impl System for Described {
     }
 
     async fn active_controller(&self) -> Result<ServerId> {
-        let status = Status::fetch(&self.file.bootstrap, None).await?;
+        let status = Status::fetch(&self.bootstrap, None).await?;
         let known = status.controller.map(|controller| ServerId::broker(controller.id));
         let known = known.filter(|id| self.file.brokers.contains(&id.id));
         known.context("the cluster does not report which broker is the controller")
@@ -294,7 +313,7 @@ impl System for Described {
     }
 
     async fn health(&self) -> Result<(), String> {
-        super::health_by_protocol(&self.file.bootstrap, &self.file.brokers).await
+        super::health_by_protocol(&self.bootstrap, &self.file.brokers).await
     }
 
     fn log_directory(&self, _broker: i32) -> Option<PathBuf> {
@@ -333,7 +352,7 @@ mod tests {
              brokers = [1]\r\nkill = 'true'\r\nstart = '{start}'\r\n"
         );
         std::fs::write(&path, text).unwrap();
-        Described::read(&path).unwrap()
+        Described::read(&path, &Default::default()).unwrap()
     }
 
     #[tokio::test]
@@ -389,7 +408,7 @@ mod tests {
         let text = "name = \"Slow\"\nbootstrap = \"127.0.0.1:1\"\nsession_ms = 1000\nbrokers = [1]\n\
                     up = \"touch began; sleep 600\"\ndown = \"touch ended\"\nkill = \"true\"\nstart = \"true\"\n";
         std::fs::write(&path, text).unwrap();
-        let slow = Described::read(&path).unwrap();
+        let slow = Described::read(&path, &Default::default()).unwrap();
         let began = async {
             while !folder.path().join("began").exists() {
                 tokio::time::sleep(PAUSE).await;

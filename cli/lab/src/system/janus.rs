@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
+use client::Bootstrap;
 use cluster::{
     BadDisk, LocalCluster, Mode, Network, Role, Server, ServerId, Status, Target, UpOptions, Which,
     find_binaries,
@@ -62,7 +63,8 @@ impl Janus {
             port: Some(0),
             set: set.into_iter().collect(),
         };
-        let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
+        let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?
+            .with_credentials(cluster::secure::administrator(options.security.as_ref())?);
         if experiment.needs_bad_disks() {
             cluster = cluster.with_bad_disks()?;
         }
@@ -143,7 +145,7 @@ impl System for Janus {
         self.cluster.wipe().await
     }
 
-    fn bootstrap(&self) -> Result<String> {
+    fn bootstrap(&self) -> Result<Bootstrap> {
         self.cluster.bootstrap()
     }
 

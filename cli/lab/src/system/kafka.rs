@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use client::Client;
+use client::{Bootstrap, Client};
 use cluster::{
     BadDisk, KafkaCluster, KafkaOptions, KafkaRelease, Mode, Network, Process, Role, ServerId,
     Status, find_binaries, find_disk_faults,
@@ -140,7 +140,7 @@ impl System for ApacheKafka {
         tokio::task::spawn_blocking(move || drop(cluster)).await.context("cannot stop Apache Kafka")
     }
 
-    fn bootstrap(&self) -> Result<String> {
+    fn bootstrap(&self) -> Result<Bootstrap> {
         self.with(|cluster| Ok(cluster.bootstrap()))
     }
 

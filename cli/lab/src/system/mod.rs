@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use async_trait::async_trait;
+use client::Bootstrap;
 use cluster::{BadDisk, BrokerState, Health, Mode, Network, Role, ServerId, Status};
 use serde::Deserialize;
 
@@ -67,7 +68,7 @@ pub trait System: Send + Sync {
     async fn down(&self) -> Result<()>;
 
     /// `HOST:PORT,...` of its brokers.
-    fn bootstrap(&self) -> Result<String>;
+    fn bootstrap(&self) -> Result<Bootstrap>;
 
     /// Every server, and its process where one runs.
     fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>>;
@@ -208,7 +209,7 @@ pub fn cannot(system: &dyn System, experiment: &Experiment) -> Option<String> {
 }
 
 /// Checks a cluster's health using only the Kafka protocol.
-async fn health_by_protocol(bootstrap: &str, brokers: &[i32]) -> Result<(), String> {
+async fn health_by_protocol(bootstrap: &Bootstrap, brokers: &[i32]) -> Result<(), String> {
     let status = Status::fetch(bootstrap, None).await.map_err(|error| format!("{error:#}"))?;
     let runs = |id: &i32| {
         let broker = status.brokers.iter().find(|broker| broker.id == *id);

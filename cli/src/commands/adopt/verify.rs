@@ -63,7 +63,7 @@ impl Verify {
             })
         };
         let before = self.against.as_ref().map(read).transpose()?;
-        common.install_credentials()?;
+        common.load_credentials()?;
         let now = Snapshot::take(&mut common.client().await?, before.as_ref()).await?;
         let counts = format!(
             "{}, {} and {}",

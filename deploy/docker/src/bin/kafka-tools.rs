@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use client::{Client, Credentials};
+use client::{Bootstrap, Client, Credentials};
 use container::tools::{Answer, Step, steps};
 use kafka::ApiKey;
 use kafka::messages::ApiVersionsRequest;
@@ -186,12 +186,13 @@ fn until_idle(mut janus: Command, idle: Duration) -> Result<()> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn ask(Query { direct, command_config }: Query) -> Result<()> {
-    if let Some(path) = command_config {
-        Credentials::install(&path)?;
-    }
+    let credentials =
+        command_config.as_deref().map(Credentials::read).transpose()?.unwrap_or_default();
+    let connect =
+        async |servers: &str| Client::connect(&Bootstrap::new(servers, &credentials)).await;
     match direct {
         Direct::KafkaBrokerApiVersions { bootstrap_server } => {
-            let mut client = Client::connect(&bootstrap_server).await?;
+            let mut client = connect(&bootstrap_server).await?;
             let metadata = client.metadata(Some(&[])).await?;
             // Brokers answer nobody without a name.
             let request = ApiVersionsRequest {
@@ -212,14 +213,14 @@ async fn ask(Query { direct, command_config }: Query) -> Result<()> {
             Ok(())
         }
         Direct::KafkaCluster(KafkaCluster::ClusterId { bootstrap_server }) => {
-            let client = Client::connect(&bootstrap_server).await?;
+            let client = connect(&bootstrap_server).await?;
             println!("Cluster ID: {}", client.cluster_id.as_deref().unwrap_or("null"));
             Ok(())
         }
         Direct::Cub(Cub::KafkaReady { bootstrap_servers, brokers, timeout_s }) => {
             let deadline = Instant::now() + Duration::from_secs(timeout_s);
             loop {
-                let found = match Client::connect(&bootstrap_servers).await {
+                let found = match connect(&bootstrap_servers).await {
                     Ok(client) => client.brokers().count(),
                     Err(_) => 0,
                 };

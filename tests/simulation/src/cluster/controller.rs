@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Role, setting};
+use config::{Role, Setting, setting};
 use controller_core::access::AccessOptions;
 use controller_core::driver::Options;
 use controller_core::identity::CheckpointFile;
@@ -41,7 +41,7 @@ impl ControllerProcess {
         };
         let server = site.server.as_ref().expect("a controller has a configuration");
         let security = Security::load(Role::Controller, server).expect("valid credentials");
-        let time = |key| Duration::from_millis(server.settings.get(key) as u64);
+        let time = |key: Setting<i32>| Duration::from_millis(server.settings.get(key) as u64);
         let options = Options {
             cluster_id: CLUSTER_ID.into(),
             me: me.clone(),

@@ -54,7 +54,7 @@ impl<'a> Operator<'a> {
         let path = |name: &str| machines.deployment().join(name).display().to_string();
         let cluster_id = fs::read_to_string(machines.root(1).join("etc/janus/cluster-id")).unwrap();
         let variables = vec![
-            ("JANUS_BOOTSTRAP", machines.bootstrap.clone()),
+            ("JANUS_BOOTSTRAP", machines.bootstrap.to_string()),
             ("JANUS_SECRET_FILE", path("secret")),
             ("JANUS_COMMAND_CONFIG", path("client.properties")),
             ("CLUSTER_ID", cluster_id.trim().to_owned()),

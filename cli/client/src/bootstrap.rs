@@ -1,0 +1,43 @@
+//! Where a cluster is, and how to authenticate to it.
+
+use std::fmt;
+use std::ops::Deref;
+
+use crate::Credentials;
+
+/// Bootstrap servers with the credentials for their cluster. It dereferences to `HOST:PORT,...`.
+#[derive(Clone, Debug)]
+pub struct Bootstrap {
+    servers: String,
+    pub credentials: Credentials,
+}
+
+impl Bootstrap {
+    pub fn new(servers: impl Into<String>, credentials: &Credentials) -> Self {
+        Self { servers: servers.into(), credentials: credentials.clone() }
+    }
+
+    /// A cluster without TLS and SASL.
+    pub fn plaintext(servers: impl Into<String>) -> Self {
+        Self::new(servers, &Credentials::default())
+    }
+
+    /// Other brokers of the same cluster.
+    pub fn at(&self, servers: impl Into<String>) -> Self {
+        Self::new(servers, &self.credentials)
+    }
+}
+
+impl Deref for Bootstrap {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.servers
+    }
+}
+
+impl fmt::Display for Bootstrap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.servers.fmt(f)
+    }
+}
