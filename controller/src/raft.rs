@@ -12,6 +12,7 @@ use config::directory::{self, FormattedDirectory};
 use config::{Settings, setting};
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::QuorumMember;
+use metadata::identity::Conflict;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     ClusterImage, Controller, ControllerId, MetadataStore, Mode, ModeRecord, Position, Uuid,
@@ -97,6 +98,10 @@ impl Quorum for RaftQuorum {
 
     fn state(&self) -> QuorumState {
         state(&self.0)
+    }
+
+    fn divergence(&self) -> Option<Conflict> {
+        self.0.divergence()
     }
 
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {

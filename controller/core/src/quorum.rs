@@ -14,6 +14,7 @@ use tonic::service::Routes;
 use uuid::Uuid;
 
 use grpc::{QuorumMember, ZnodeLease};
+use metadata::identity::Conflict;
 use metadata::target::TargetError;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, Mode, ModeRecord, Offset,
@@ -79,6 +80,12 @@ pub trait Quorum: Send + Sync + 'static {
     }
 
     fn state(&self) -> QuorumState;
+
+    /// Why this controller's replica of the store cannot follow the leader, if their logs are known
+    /// to have diverged.
+    fn divergence(&self) -> Option<Conflict> {
+        None
+    }
 
     /// Transfers leadership to `to`, or to the best candidate if it is `None`. Returns once the
     /// transfer has started.

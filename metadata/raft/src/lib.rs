@@ -24,6 +24,7 @@ mod bootstrap;
 mod checkpoint;
 mod config;
 mod database;
+mod divergence;
 mod failover;
 mod format;
 mod groups;

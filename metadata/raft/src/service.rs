@@ -15,6 +15,7 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::divergence::DivergenceCheck;
 use crate::failover::Failover;
 use crate::messages::{
     AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
@@ -38,6 +39,7 @@ pub(crate) struct RaftService {
     pub links: Arc<Links>,
     pub failover: Arc<Failover>,
     pub leader_contact: Arc<LeaderContact>,
+    pub divergence: Arc<DivergenceCheck>,
     pub directory: std::path::PathBuf,
     /// Limits incoming snapshots to one at a time, because they may be large.
     pub incoming: Semaphore,
@@ -163,7 +165,7 @@ impl Service for RaftService {
         };
         let from = self.check(&first, authenticated.as_ref())?;
         let (identity, failover) = (self.links.identity.clone(), self.failover.clone());
-        let leader_contact = self.leader_contact.clone();
+        let (leader_contact, divergence) = (self.leader_contact.clone(), self.divergence.clone());
 
         // openraft consumes the request stream, so an error that ends it early is stored here and
         // sent after the last response.
@@ -173,7 +175,7 @@ impl Service for RaftService {
         let requests = stream::unfold(Box::pin(frames), move |mut frames| {
             let (identity, failover, end_status) =
                 (identity.clone(), failover.clone(), end_status.clone());
-            let leader_contact = leader_contact.clone();
+            let (leader_contact, divergence) = (leader_contact.clone(), divergence.clone());
             async move {
                 let frame = match frames.next().await? {
                     Ok(frame) => frame,
@@ -185,8 +187,7 @@ impl Service for RaftService {
                 let request = identity.check(&frame).and_then(|sender| match sender == from {
                     true => {
                         leader_contact.record(from);
-                        message::<AppendRequest>(&frame)
-                            .map(AppendEntriesRequest::<TypeConfig>::from)
+                        decode_append(&frame, &divergence)
                     }
                     false => Err(Status::invalid_argument("the sender changed within the stream")),
                 });
@@ -199,7 +200,7 @@ impl Service for RaftService {
             }
         });
         // A heartbeat arrives on its own stream, as a first request without entries.
-        let mut requests = Box::pin(requests);
+        let mut requests = Box::pin(requests.fuse());
         let (heartbeat, first) = match requests.next().await {
             Some(first) if first.entries.is_empty() => (Some(first), None),
             first => (None, first),
@@ -261,15 +262,28 @@ impl Service for RaftService {
         let first = first.ok_or_else(|| Status::invalid_argument("the snapshot is empty"))?;
         let from = self.check(&first, authenticated.as_ref())?;
         let start: SnapshotStart = message(&first)?;
+        let meta = SnapshotMeta::from(start.meta.clone());
+        self.divergence.check(start.vote.into(), meta.last_log_id)?;
         let _one = self
             .incoming
             .try_acquire()
             .map_err(|_| Status::resource_exhausted("another snapshot is being received"))?;
         let file = self.receive_file(&mut frames, from, &start).await?;
-        let snapshot = Snapshot { meta: start.meta.into(), snapshot: file };
+        let snapshot = Snapshot { meta, snapshot: file };
         let response = self.raft.install_full_snapshot(start.vote.into(), snapshot).await;
         self.reply(from, &SnapshotReply::from(response.map_err(stopped)?))
     }
+}
+
+/// Decodes an append request, and checks that it agrees with the committed entries.
+fn decode_append(
+    frame: &RaftFrame,
+    divergence: &DivergenceCheck,
+) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+    let request = AppendEntriesRequest::from(message::<AppendRequest>(frame)?);
+    let ids = request.entries.iter().map(|entry| entry.log_id);
+    divergence.check(request.vote, request.prev_log_id.into_iter().chain(ids))?;
+    Ok(request)
 }
 
 /// Responds to a leader's heartbeat, which is a request without entries.

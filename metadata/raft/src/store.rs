@@ -10,6 +10,7 @@ use futures::future::{BoxFuture, FutureExt};
 use grpc::auth::{Credentials, Guard, Role};
 use grpc::raft_server::RaftServer;
 use metadata::codec::encode_records;
+use metadata::identity::Conflict;
 use metadata::{
     BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, Leadership, MetadataStore,
     ModeRecord, Offset, Position, Record, Uuid,
@@ -25,6 +26,7 @@ use crate::addresses::AddressTracker;
 use crate::bootstrap;
 use crate::config::{OpenError, RaftConfig};
 use crate::database::{Database, IDENTITY, corrupt, unreadable};
+use crate::divergence::DivergenceCheck;
 use crate::failover::Failover;
 use crate::groups::Groups;
 use crate::joint_consensus;
@@ -163,6 +165,7 @@ impl RaftStore {
             links: links.clone(),
             failover,
             leader_contact,
+            divergence: Arc::new(DivergenceCheck::new(raft.clone())),
             directory,
             incoming: Semaphore::new(1),
             warnings: Default::default(),
@@ -216,6 +219,11 @@ impl RaftStore {
     pub fn image(&self) -> (Offset, ClusterImage) {
         let state = self.state.lock();
         (state.offset, state.image.clone())
+    }
+
+    /// Why this controller rejects the entries of the current leader, if it does.
+    pub fn divergence(&self) -> Option<Conflict> {
+        self.service.divergence.conflict()
     }
 
     /// Replays the whole local log, including entries that are not known to be committed. If the

@@ -18,6 +18,7 @@ use super::checkpoint::{Checkpoint, CheckpointFile};
 use super::guard::StoreGuard;
 use crate::broker_ports::BrokerPorts;
 use crate::peers::Peers;
+use crate::quorum::Quorum;
 use crate::switch::StoreMultiplexer;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -73,6 +74,10 @@ impl Monitor {
             // edits of the store are left for the leader to report.
             let unopened = self.multiplexer.conflict().filter(|it| it.kind != ConflictKind::Edited);
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
+                self.guard.halt(&conflict);
+            }
+            // A leader that most voters reject commits nothing, and so never checks their marks.
+            if let Some(conflict) = self.multiplexer.divergence() {
                 self.guard.halt(&conflict);
             }
             self.persist().await;
@@ -142,7 +147,7 @@ impl Monitor {
         match peers.connect(leader).await {
             Ok(mut client) => {
                 while let Some(reply) = self.report(&mut client, peers).await {
-                    self.learn(reply, ports);
+                    self.learn(reply, ports).await;
                     sleep(INTERVAL).await;
                 }
             }
@@ -166,12 +171,20 @@ impl Monitor {
         Some(reply.ok()?.ok()?.into_inner())
     }
 
-    fn learn(&self, reply: DescribeQuorumReply, ports: &BrokerPorts) {
+    async fn learn(&self, reply: DescribeQuorumReply, ports: &BrokerPorts) {
         let accepted = reply.active_id == reply.answered_by;
         if !accepted && reply.store_conflict.is_none() {
             return;
         }
         self.checked.notify_one();
+        if self.multiplexer.divergence().is_some() {
+            // The mark lags behind the replica, so it may be from before the logs diverged.
+            if accepted && let Ok((position, image)) = self.multiplexer.read().await {
+                let mark = Some(Mark::of(position, &image));
+                self.guard.set_checkpoint(Checkpoint { mark, ..self.guard.checkpoint() });
+            }
+            return;
+        }
         self.guard.set_conflict(reply.store_conflict);
         if let Ok((theirs, _)) = frame::decode::<Checkpoint>(&reply.store_checkpoint)
             && theirs.mark.is_some()

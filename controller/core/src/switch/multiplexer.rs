@@ -562,6 +562,10 @@ impl Quorum for StoreMultiplexer {
         self.home().quorum.state()
     }
 
+    fn divergence(&self) -> Option<Conflict> {
+        self.home().quorum.divergence()
+    }
+
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
         let home = self.home();
         home.quorum.transfer_leadership(to).await

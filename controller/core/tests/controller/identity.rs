@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grpc::auth::Credentials;
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
-use metadata::identity::{Mark, frame};
+use metadata::identity::{ConflictKind, Mark, frame};
 use metadata::{Command, MetadataStore, Position, Record, Topic, Uuid};
 use tokio::time::{sleep, timeout};
 
@@ -126,6 +126,26 @@ async fn a_standby_whose_replica_has_diverged_stops_the_active_controller() {
     for _ in 0..offset + 4 {
         replica.store.commit(epoch, &other).await.unwrap();
     }
+    let _standby = replica.start(102).await;
+    assert!(halted(&active).await.contains("reported by controller 102"));
+}
+
+#[tokio::test]
+async fn a_standby_that_rejects_its_leader_reports_it_without_an_active_controller() {
+    let conflict = ConflictKind::Forked.because("the logs differ");
+    let ensemble = Ensemble { divergence: Some(conflict.clone()), ..Ensemble::new() };
+    assert_eq!(halted(&ensemble.start(102).await).await, conflict.to_string());
+}
+
+#[tokio::test]
+async fn a_standby_that_rejects_its_leader_stops_it_without_a_checkpoint() {
+    let (ensemble, active, _broker) = with_topic().await;
+    let divergence = Some(ConflictKind::Forked.because("the logs differ"));
+    let replica = Ensemble { divergence, ..copy_of(&ensemble, 101).await };
+    // The replica has a change from a term that the leader never saw.
+    let other =
+        Record::Topic(Topic { name: "other".into(), id: Uuid::from_u128(77), partitions: 0 });
+    replica.store.commit(replica.store.elect(101), &[other]).await.unwrap();
     let _standby = replica.start(102).await;
     assert!(halted(&active).await.contains("reported by controller 102"));
 }

@@ -14,6 +14,14 @@ async fn stop_and_back_up(cluster: &mut Cluster, id: i32) {
     assert!(Command::new("cp").arg("-a").arg(directory).arg(backup).status().unwrap().success());
 }
 
+async fn restore_and_start(cluster: &mut Cluster, id: i32) {
+    let directory = cluster.configs[&id].directory.clone();
+    fs::remove_dir_all(&directory).unwrap();
+    fs::remove_file(directory.with_extension("checkpoint")).unwrap();
+    fs::rename(directory.with_extension("backup"), &directory).unwrap();
+    cluster.start(id).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_that_knows_another_leader_of_the_term_follows_again() {
     let mut cluster = Cluster::started([1, 2, 3], |_| {}).await;
@@ -34,14 +42,62 @@ async fn a_voter_that_knows_another_leader_of_the_term_follows_again() {
     cluster.stop(first).await;
 
     for id in [first, second] {
-        let directory = cluster.configs[&id].directory.clone();
-        fs::remove_dir_all(&directory).unwrap();
-        fs::remove_file(directory.with_extension("checkpoint")).unwrap();
-        fs::rename(directory.with_extension("backup"), &directory).unwrap();
-        cluster.start(id).await;
+        restore_and_start(&mut cluster, id).await;
     }
     assert_eq!(cluster.leader().await.0, second);
     cluster.start(newest).await;
     let leader = |id: i32| cluster.store(id).leadership().borrow().leader;
     until(|| leader(newest).is_some() && leader(newest) == leader(second)).await;
+}
+
+/// Commits the values 1 to `count`, and waits until all running voters have applied them.
+async fn commit_values(cluster: &Cluster, name: &str, count: u32) {
+    let (leader, epoch) = cluster.leader().await;
+    for n in 1..=count {
+        cluster.store(leader).commit(epoch, &[record(name, n)]).await.unwrap();
+    }
+    for node in cluster.nodes.values() {
+        applied(&node.store, |image| value(image, name) == Some(count.to_string())).await;
+    }
+}
+
+/// Two restored voters elect a leader, and then the third returns with a longer committed log.
+async fn return_to_a_restored_majority(snapshot_after_entries: u64) {
+    let mut cluster =
+        Cluster::started([1, 2, 3], |it| it.snapshot_after_entries = snapshot_after_entries).await;
+    commit_values(&cluster, "shared", 1).await;
+    let (newest, _) = cluster.leader().await;
+    let restored = [newest % 3 + 1, (newest + 1) % 3 + 1];
+    for id in restored {
+        stop_and_back_up(&mut cluster, id).await;
+        cluster.start(id).await;
+    }
+    commit_values(&cluster, "orders", 40).await;
+    for id in restored.into_iter().chain([newest]) {
+        cluster.stop(id).await;
+    }
+    for id in restored {
+        restore_and_start(&mut cluster, id).await;
+    }
+    commit_values(&cluster, "fork", 20).await;
+
+    cluster.start(newest).await;
+    let store = cluster.store(newest);
+    until(|| store.divergence().is_some()).await;
+    let message = store.divergence().unwrap().to_string();
+    assert!(message.contains(&format!("forked: controller {newest} has committed")), "{message}");
+    let (leader, _) = cluster.leader().await;
+    until(|| store.leadership().borrow().leader == Some(leader)).await;
+    let (_, image) = store.read().unwrap();
+    assert_eq!((value(&image, "orders"), value(&image, "fork")), (Some("40".into()), None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_rejects_entries_that_contradict_its_committed_log() {
+    return_to_a_restored_majority(10_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_rejects_a_leader_that_has_purged_the_start_of_its_fork() {
+    return_to_a_restored_majority(4).await;
 }

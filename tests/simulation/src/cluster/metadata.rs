@@ -346,6 +346,10 @@ impl Quorum for WatchedQuorum {
         self.quorum.state()
     }
 
+    fn divergence(&self) -> Option<Conflict> {
+        self.quorum.divergence()
+    }
+
     async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
         self.quorum.read().await
     }

@@ -20,6 +20,7 @@ use grpc::{
 };
 use metadata::control::{CreateTopic, RegisterBroker};
 use metadata::features::{Build, LATEST, Level};
+use metadata::identity::Conflict;
 use metadata::memory::MemoryStore;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
@@ -109,6 +110,8 @@ pub struct Ensemble {
     pub fence_on_process_death: bool,
     /// The highest `janus.version` that the controllers started from now on support.
     pub max_level: Level,
+    /// Why the controllers started from now on reject the entries of their leader.
+    pub divergence: Option<Conflict>,
 }
 
 impl Ensemble {
@@ -120,6 +123,7 @@ impl Ensemble {
             session_timeout: LONG,
             fence_on_process_death: true,
             max_level: LATEST,
+            divergence: None,
         }
     }
 
@@ -144,7 +148,7 @@ impl Ensemble {
             checkpoint: None,
         };
         let (store, endpoints) = (self.store.clone(), self.endpoints.clone());
-        let quorum = Arc::new(TestQuorum { store, endpoints });
+        let quorum = Arc::new(TestQuorum { store, endpoints, divergence: self.divergence.clone() });
         let task = tokio::spawn(async move {
             node.run(listener, quorum, pending()).await.unwrap();
         });
@@ -211,6 +215,7 @@ pub fn listener(name: &str, host: &str, port: u16) -> Listener {
 struct TestQuorum {
     store: Arc<GatedStore>,
     endpoints: Arc<Mutex<BTreeMap<ControllerId, String>>>,
+    divergence: Option<Conflict>,
 }
 
 #[async_trait]
@@ -222,6 +227,10 @@ impl Quorum for TestQuorum {
     fn state(&self) -> QuorumState {
         let members = voters(&self.endpoints.lock().unwrap());
         QuorumState { members, ..Default::default() }
+    }
+
+    fn divergence(&self) -> Option<Conflict> {
+        self.divergence.clone()
     }
 
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {

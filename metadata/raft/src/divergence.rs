@@ -1,0 +1,73 @@
+//! Rejects entries from a leader whose log contradicts what this voter has committed.
+//!
+//! Such a leader can be elected only by voters that have lost data, as when they are restored from
+//! backups. openraft assumes that this never happens: it panics, or joins the two logs.
+
+use std::sync::{Mutex, PoisonError};
+
+use metadata::identity::{Conflict, ConflictKind};
+use openraft::async_runtime::WatchReceiver;
+use tonic::Status;
+
+use crate::types::{LogId, Raft, Vote};
+
+/// Compares a leader's log ids with this voter's last committed entry.
+pub(crate) struct DivergenceCheck {
+    raft: Raft,
+    /// The term of the latest leader that was rejected, and the first evidence against it.
+    rejected: Mutex<Option<(u64, Conflict)>>,
+}
+
+impl DivergenceCheck {
+    pub(crate) fn new(raft: Raft) -> Self {
+        Self { raft, rejected: Mutex::default() }
+    }
+
+    /// Checks the log ids in a message from `leader`.
+    pub(crate) fn check(
+        &self,
+        leader: Vote,
+        ids: impl IntoIterator<Item = LogId>,
+    ) -> Result<(), Status> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let term = leader.leader_id.term;
+        // A deposed leader may have any uncommitted entries. openraft rejects it by its vote.
+        let is_current = leader >= metrics.vote;
+        let committed =
+            metrics.local_committed.filter(|it| is_current && term >= it.leader_id.term);
+        let Some(committed) = committed else { return Ok(()) };
+        let Some(id) = ids.into_iter().find(|id| is_out_of_order(*id, committed)) else {
+            return Ok(());
+        };
+        let conflict = ConflictKind::Forked.because(format!(
+            "controller {} has committed raft entry {} in term {}, but its leader {} has entry {} \
+             in term {}",
+            metrics.id.id,
+            committed.index,
+            committed.leader_id.term,
+            leader.leader_id.voted_for.id,
+            id.index,
+            id.leader_id.term
+        ));
+        let status = Status::data_loss(conflict.to_string());
+        let mut rejected = self.rejected.lock().unwrap_or_else(PoisonError::into_inner);
+        if rejected.as_ref().is_none_or(|(before, _)| *before < term) {
+            *rejected = Some((term, conflict));
+        }
+        Err(status)
+    }
+
+    /// Why the leader of the current term was rejected, if it was.
+    pub(crate) fn conflict(&self) -> Option<Conflict> {
+        let current = self.raft.metrics().borrow_watched().current_term;
+        let rejected = self.rejected.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        rejected.filter(|(term, _)| *term >= current).map(|(_, conflict)| conflict)
+    }
+}
+
+/// Whether `id` is after `committed` by its term but not by its index, or the reverse. In one log,
+/// terms never decrease.
+fn is_out_of_order(id: LogId, committed: LogId) -> bool {
+    (id.index > committed.index) != (id > committed)
+}
