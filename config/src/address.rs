@@ -100,7 +100,7 @@ pub(crate) fn elements(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
-/// Parts `host:port`. An IPv6 address stands in brackets, which are taken off.
+/// Splits `host:port`, and removes the brackets around an IPv6 address.
 pub fn parse_host_port(text: &str) -> Option<(&str, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let inner = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));

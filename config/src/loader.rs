@@ -419,20 +419,18 @@ impl Loader {
                 self.warn(&origin, warning);
             }
         }
-        let settings = self.settings.clone();
-        let lists = [setting!("log.dirs"), setting!("log.dir")]
-            .into_iter()
-            .filter(|it| settings.is_set(*it));
-        let lists = lists.map(|it| (it.name(), settings.get(it)));
-        let single = [setting!("metadata.log.dir"), setting!("janus.log.dir")];
-        for (key, paths) in
-            lists.chain(single.map(|it| (it.name(), Vec::from_iter(settings.get(it)))))
-        {
-            for path in paths {
-                if Path::new(path).is_file() {
-                    let reason = format!("{key}: {path} is a file");
-                    self.fail_at(key, reason, "specify a directory");
-                }
+        let mut paths: Vec<(&str, String)> = Vec::new();
+        for key in [setting!("log.dirs"), setting!("log.dir")] {
+            if self.settings.is_set(key) {
+                paths.extend(self.settings.get(key).into_iter().map(|it| (key.name(), it.into())));
+            }
+        }
+        for key in [setting!("metadata.log.dir"), setting!("janus.log.dir")] {
+            paths.extend(self.settings.get(key).map(|it| (key.name(), it.into())));
+        }
+        for (key, path) in paths {
+            if Path::new(&path).is_file() {
+                self.fail_at(key, format!("{key}: {path} is a file"), "specify a directory");
             }
         }
     }

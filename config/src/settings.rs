@@ -189,7 +189,7 @@ impl Settings {
             .or_else(|| find(listener))
     }
 
-    /// The value of a key that cannot change while the server runs. Sensitive values are not masked.
+    /// The value of a static (read-only) configuration key. Sensitive values are not masked.
     pub fn get<T: Value>(&self, setting: Setting<T>) -> T::Parsed<'_> {
         T::parse(self.text(setting))
     }

@@ -28,7 +28,6 @@ struct Queue {
 }
 
 impl Flusher {
-    /// `settings` include the dynamic configuration.
     pub(super) fn configure(&self, settings: &DynamicSettings) {
         let mut queue = self.lock();
         queue.threads_max = settings.get(setting!("num.io.threads")).unsigned_abs() as usize;

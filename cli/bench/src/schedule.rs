@@ -204,9 +204,10 @@ impl Run<'_> {
         let warmed = async {
             subject.cluster.prepare().await?;
             subject.cluster.launch().await?;
-            probe::wait_until_serving(&subject.cluster.bootstrap()?).await?;
-            if subject.cluster.bootstrap()?.credentials.is_secure() {
-                acls::create(&subject.cluster.bootstrap()?).await?;
+            let bootstrap = subject.cluster.bootstrap()?;
+            probe::wait_until_serving(&bootstrap).await?;
+            if bootstrap.credentials.is_secure() {
+                acls::create(&bootstrap).await?;
             }
             measure::warm_up(subject.cluster, seconds, &self.options.scenarios).await
         };

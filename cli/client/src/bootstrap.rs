@@ -1,4 +1,4 @@
-//! Where a cluster is, and how to authenticate to it.
+//! A client's bootstrap servers, with its TLS and SASL settings.
 
 use std::fmt;
 use std::ops::Deref;

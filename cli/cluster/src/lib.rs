@@ -118,6 +118,11 @@ impl LocalCluster {
         })
     }
 
+    /// The TLS and SASL settings with which this handle connects.
+    pub fn client_credentials(&self) -> &Credentials {
+        &self.client_credentials
+    }
+
     /// Makes this handle connect with `credentials`.
     pub fn with_credentials(self, credentials: Credentials) -> Self {
         Self { client_credentials: credentials, ..self }

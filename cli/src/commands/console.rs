@@ -72,7 +72,7 @@ impl Console {
 
 /// The console of `janus up --console`, which always allows changes.
 pub(crate) async fn show_beside(cluster: &LocalCluster, output: &Output) -> Result<()> {
-    let address = bind_beside(&cluster.bootstrap()?.credentials).await?;
+    let address = bind_beside(cluster.client_credentials()).await?;
     announce(&address, output)?;
     output.note(
         "anyone who can open this console can modify the cluster and kill servers; `janus console` \

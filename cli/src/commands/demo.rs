@@ -112,7 +112,7 @@ impl Demo {
         let set = vec![("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())];
         let security = self.secure.then(|| cluster.create_security_files()).transpose()?;
         // The address is printed before the cluster starts. An early visitor waits a moment.
-        let address = announced(cluster::secure::administrator(security.as_ref())?).await?;
+        let address = announced(cluster.client_credentials().clone()).await?;
         let up = UpOptions { mode: self.mode, set, security, ..UpOptions::default() };
         let shop = async {
             let progress = output.progress("starting three controllers and three brokers");

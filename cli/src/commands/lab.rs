@@ -352,7 +352,8 @@ impl Run {
         })
     }
 
-    /// Clusters that the lab creates get generated credentials. The flags name those of described clusters.
+    /// Generates credentials for the clusters that the lab creates. For existing clusters, loads those
+    /// of `--command-config` or `--context`.
     fn choose_credentials(&mut self, common: &Common) -> Result<()> {
         let described = self.beside.iter().filter(|name| release(name).is_none()).count();
         let creates = self.mode != Some(Modes::None) || described < self.beside.len();

@@ -207,7 +207,10 @@ impl Controllers {
         if quorum.view.is_none() {
             // All locally configured controllers may have been replaced. Ask the brokers for the current ones.
             let told = async {
-                QuorumView::fetch(&mut Client::connect(&cluster.bootstrap()?).await?).await
+                QuorumView::fetch(
+                    &mut Client::connect(&cluster.bootstrap_at(state.bootstrap())).await?,
+                )
+                .await
             };
             if let Ok(Ok(Some(view))) = timeout(CONNECT_TIMEOUT, told).await {
                 quorum = view.ask(&state.cluster_id, &credentials).await;

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::types::{LogId, Raft, Vote};
 
-/// Compares a leader's log ids with this voter's last committed entry.
+/// Detects that the raft leader's log has diverged from this voter's committed entries.
 pub(crate) struct DivergenceCheck {
     raft: Raft,
     /// The term of the latest leader that was rejected, and the first evidence against it.
@@ -23,7 +23,7 @@ impl DivergenceCheck {
         Self { raft, rejected: Mutex::default() }
     }
 
-    /// Checks the log ids in a message from `leader`.
+    /// Checks the term and index of each entry in an append or snapshot request from `leader`.
     pub(crate) fn check(
         &self,
         leader: Vote,

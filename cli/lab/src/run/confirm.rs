@@ -65,11 +65,9 @@ impl Endpoints {
 
     /// Adds the servers that have joined since, such as a replacement broker.
     pub(super) fn add(&mut self, system: &dyn System, servers: &[ServerId]) {
-        self.addresses.extend(
-            servers
-                .iter()
-                .filter_map(|id| Some((*id, system.bootstrap().ok()?.at(system.endpoint(*id)?)))),
-        );
+        let Ok(bootstrap) = system.bootstrap() else { return };
+        let address = |id: &ServerId| Some((*id, bootstrap.at(system.endpoint(*id)?)));
+        self.addresses.extend(servers.iter().filter_map(address));
     }
 
     /// Connects to brokers of a described cluster that are about to be signalled.

@@ -57,7 +57,7 @@ const RESERVED_IDS: [&str; 5] = ["janus", "raft", "raft-2", "zookeeper", "zookee
 struct File {
     name: String,
     bootstrap: String,
-    /// A client properties file, relative to the description.
+    /// The path of a file as for `--command-config`, relative to this TOML file.
     #[serde(skip_serializing_if = "Option::is_none")]
     command_config: Option<PathBuf>,
     session_ms: u32,

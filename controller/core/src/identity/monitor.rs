@@ -76,7 +76,8 @@ impl Monitor {
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
                 self.guard.halt(&conflict);
             }
-            // A leader that most voters reject commits nothing, and so never checks their marks.
+            // A raft leader that most voters reject never becomes the active controller, so each
+            // voter reports the divergence itself.
             if let Some(conflict) = self.multiplexer.divergence() {
                 self.guard.halt(&conflict);
             }
@@ -178,7 +179,8 @@ impl Monitor {
         }
         self.checked.notify_one();
         if self.multiplexer.divergence().is_some() {
-            // The mark lags behind the replica, so it may be from before the logs diverged.
+            // The checkpoint is updated on a timer, so it may predate the divergence. Report the
+            // metadata in the local raft log instead.
             if accepted && let Ok((position, image)) = self.multiplexer.read().await {
                 let mark = Some(Mark::of(position, &image));
                 self.guard.set_checkpoint(Checkpoint { mark, ..self.guard.checkpoint() });

@@ -110,7 +110,7 @@ pub struct Ensemble {
     pub fence_on_process_death: bool,
     /// The highest `janus.version` that the controllers started from now on support.
     pub max_level: Level,
-    /// Why the controllers started from now on reject the entries of their leader.
+    /// The raft log divergence that controllers report if they are started from now on.
     pub divergence: Option<Conflict>,
 }
 
