@@ -73,6 +73,21 @@ pub(crate) fn apply(config: &mut ClientConfig, settings: &Settings) {
     }
 }
 
+/// The effective settings whose values are not librdkafka's defaults.
+pub(crate) fn non_default(settings: &Settings) -> BTreeMap<String, String> {
+    let mut config = ClientConfig::new();
+    apply(&mut config, settings);
+    // librdkafka reports the defaults of topic properties only once one of them is set.
+    let defaults = ClientConfig::new().set("acks", "all").create_native_config().ok();
+    let effective = config.create_native_config().ok();
+    let differs = |key: &str| {
+        let [default, value] = [&defaults, &effective].map(|it| it.as_ref()?.get(key).ok());
+        default.is_none() || default != value
+    };
+    let keys = settings.iter().map(|(key, _)| key).filter(|key| differs(key));
+    keys.filter_map(|key| Some((key.clone(), config.get(key)?.to_owned()))).collect()
+}
+
 /// A topic that must exist before an experiment starts.
 #[derive(Debug, Clone)]
 pub struct Topic {
@@ -199,7 +214,7 @@ pub async fn log_ends(
         let consumer: BaseConsumer = config.create().context("cannot create a Kafka consumer")?;
         (0..partitions)
             .map(|partition| {
-                let end = log_end(&consumer, &topic, partition).with_context(|| {
+                let (_, end) = watermarks(&consumer, &topic, partition).with_context(|| {
                     format!("cannot fetch the end offset of {topic}-{partition}")
                 })?;
                 Ok((partition, end))
@@ -210,12 +225,29 @@ pub async fn log_ends(
     .context("the end offset lookup panicked")?
 }
 
+/// The log start offset of every partition of a topic. Blocks the calling thread.
+pub(crate) fn log_starts(
+    config: &ClientConfig,
+    topic: &str,
+    partitions: i32,
+) -> anyhow::Result<Vec<i64>> {
+    let consumer: BaseConsumer = config.create().context("cannot create a Kafka consumer")?;
+    let starts = (0..partitions).map(|it| watermarks(&consumer, topic, it).map(|(start, _)| start));
+    starts
+        .collect::<Result<_, _>>()
+        .with_context(|| format!("cannot fetch the start offsets of {topic}"))
+}
+
 /// Asks until the leader answers: a broker may not know yet that it leads a new topic.
-fn log_end(consumer: &BaseConsumer, topic: &str, partition: i32) -> Result<i64, KafkaError> {
+fn watermarks(
+    consumer: &BaseConsumer,
+    topic: &str,
+    partition: i32,
+) -> Result<(i64, i64), KafkaError> {
     let deadline = Instant::now() + ADMIN_TIMEOUT;
     loop {
         match consumer.fetch_watermarks(topic, partition, ADMIN_TIMEOUT) {
-            Ok((_, end)) => return Ok(end),
+            Ok(offsets) => return Ok(offsets),
             Err(error) if Instant::now() >= deadline => return Err(error),
             Err(_) => std::thread::sleep(RETRY_PAUSE),
         }

@@ -140,6 +140,11 @@ impl Gaps {
         self.partitions[partition].remove(intended_us);
     }
 
+    /// Stops waiting for the records that are pending now.
+    pub(crate) fn forget_pending(&mut self) {
+        self.partitions.iter_mut().for_each(|it| it.outstanding.clear());
+    }
+
     /// A new phase begins, with a fault for example.
     pub fn mark(&mut self, name: &str, now_us: u64) {
         self.charge_waiting(now_us, false);

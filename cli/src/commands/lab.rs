@@ -14,7 +14,7 @@ use cluster::{KafkaRelease, Mode};
 use lab::experiment::{BuiltIn, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of};
 use lab::load::RECORDS_MAX;
 use lab::run::{Folder, Invocation, Plan, RunOptions};
-use lab::system::{ApacheKafka, Described, Janus, System, check_distinct};
+use lab::system::{ApacheKafka, Described, Janus, System, cannot, check_distinct};
 use serde::Serialize;
 
 use crate::Usage;
@@ -85,7 +85,7 @@ pub(crate) struct Run {
     /// Random seed [default: from the experiment]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// Failure detection timeouts [default: from the experiment]
+    /// Failure detection timeouts [default: from the experiment, or else equal if both modes run]
     #[arg(long, value_enum)]
     timeouts: Option<Timeouts>,
     /// Number of partitions in the test topic [default: from the experiment]
@@ -379,6 +379,13 @@ impl Run {
         folder: &Path,
     ) -> Result<Plan> {
         experiment.cluster.security = self.security.files();
+        let is_set = ["suite", "campaigns"].contains(&self.experiment.as_str());
+        let chooses_timeouts = !is_set && self.timeouts.is_none() && !experiment.names_timeouts;
+        if chooses_timeouts {
+            let saved = Folder::saved_timeouts(folder).filter(|_| self.resume);
+            let equal = (modes == Modes::Both).then_some(Timeouts::Equal);
+            experiment.timeouts = saved.or(equal).unwrap_or(experiment.timeouts);
+        }
         let options = RunOptions {
             experiment: experiment.name.clone(),
             seed: experiment.seed,
@@ -397,6 +404,13 @@ impl Run {
         let mut systems: Vec<Arc<dyn System>> = Vec::new();
         for mode in modes.all() {
             systems.push(Arc::new(Janus::new(mode, &experiment)?));
+        }
+        // A set includes experiments that exist for one mode only.
+        let is_supported = |it: &Arc<dyn System>| cannot(it.as_ref(), &experiment).is_none();
+        let mut modes = modes;
+        if is_set && modes == Modes::Both && !is_supported(&systems[0]) {
+            systems.remove(0);
+            modes = Modes::ZooKeeper;
         }
         for name in &self.beside {
             systems.push(other(name, &experiment, &self.login)?);
@@ -425,12 +439,24 @@ impl Run {
                 ))?;
             }
         }
-        let invocation = self.invocation(source.argument(folder)?, modes)?;
+        let mut invocation = self.invocation(source.argument(folder)?, modes)?;
+        if chooses_timeouts && (modes == Modes::Both || experiment.timeouts != Timeouts::default())
+        {
+            invocation.options.extend(["--timeouts".to_owned(), word(experiment.timeouts)]);
+        }
         let folder = Folder::open(folder, self.resume, &source.text, &options).map_err(usage)?;
         let repeats = self.only.map_or_else(|| (1..=experiment.repeats).collect(), |one| vec![one]);
         // The limits of a built-in experiment are Janus's targets, and other systems are its baseline.
         let limits_only_janus = source.file.is_none() && modes != Modes::None;
-        let plan = Plan { experiment, systems, repeats, folder, limits_only_janus, invocation };
+        let plan = Plan {
+            experiment,
+            systems,
+            repeats,
+            folder,
+            limits_only_janus,
+            runs_partially: is_set,
+            invocation,
+        };
         plan.register_systems().map_err(usage)?;
         Ok(plan)
     }

@@ -32,10 +32,17 @@ fn a_leader_is_killed_in_both_modes_and_the_report_says_so() {
         assert!(run["acknowledged"].as_u64() > Some(1000), "{run:#}");
         let bad = ["lost", "duplicated", "reordered", "phantom"];
         assert!(bad.iter().all(|name| run[name] == 0), "{run:#}");
+        assert!(run["group"]["gap_ms"].as_f64() > Some(0.0), "{run:#}");
         let phases = run["phases_ms"].as_object().unwrap();
         assert!(phases.len() == 7 && phases.values().all(Value::is_number), "{run:#}");
         report(format!("  {mode}: writes stood still for {} ms", run["write_gap_ms"]));
     }
+    assert_eq!(document["timeouts"], "equal");
+    assert_eq!(document["differences"], serde_json::json!([]));
+    let conditions = &document["systems"][0]["conditions"];
+    assert_eq!(conditions["profile"], "tuned");
+    assert_eq!(conditions["producer"]["socket.timeout.ms"], "2000");
+    assert_eq!(conditions["servers"]["group.initial.rebalance.delay.ms"], "300");
     let page = fs::read_to_string(out.join("report.html")).unwrap();
     assert!(page.contains("Pass") && page.len() < 200_000, "{} bytes", page.len());
     janus("lab check").argument(out.join("histories")).success();

@@ -152,6 +152,61 @@ fn a_kill_that_does_nothing_is_unknown_and_gets_no_other_clusters_result() {
 }
 
 #[test]
+fn an_impossible_experiment_is_unknown_and_starts_no_cluster() {
+    let lab = Lab::new();
+    let staging = lab.description("staging.toml", "127.0.0.1:1", lab.0.path(), &[]);
+    let beside = format!("--yes --beside {}", staging.display());
+    let cases = [
+        ("cut = 'leader 0'", beside.as_str(), "network fault injection"),
+        ("stop = 'leader 0'", &beside, "no `stop` command"),
+        ("delay = 'all'\ndelay_ms = 5", "--mode both", "between ZooKeeper servers"),
+        ("kill = 'zookeeper leader'", "--mode both", "no ZooKeeper servers"),
+        ("kill = 'leader 3'", "", "no such partition"),
+        ("kill = 'broker 4'", "", "no such broker"),
+        ("kill = 'group coordinator'", "", "load.members"),
+        ("kill = 'transaction coordinator'", "", "load.transaction_ms"),
+    ];
+    for (out, (fault, words, reason)) in cases.into_iter().enumerate() {
+        let ran = lab.run(&lab.experiment(fault, ""), &out.to_string(), words);
+        assert_eq!((ran.status, &ran.report["runs"]), (Some(3), &json!([])), "{fault}");
+        assert!(ran.report["left_out"].to_string().contains(reason), "{:#}", ran.report);
+        assert!(ran.file("junit.xml").contains("<error type=\"unknown\""));
+    }
+}
+
+#[test]
+fn a_short_fault_does_not_end_a_longer_one_and_the_group_is_timed() {
+    let lab = Lab::new();
+    let more = "profile = 'default'\n[cluster]\nbrokers = 1\ncontrollers = 1\n\
+                [limits]\nread_gap_ms = 2500\n\
+                [[fault]]\nat_s = 0\npause = 'group coordinator'\nfor_s = 4";
+    let ran = lab.run(&lab.experiment("pause = 'broker 1'", more), "out", "--set load.members=1");
+    ran.assert("fail", "the consumer group stalled");
+    assert!(ran.report["runs"][0]["write_gap_ms"].as_f64() > Some(2500.0), "{:#}", ran.report);
+    assert_eq!(ran.report["events"].to_string().matches("restored").count(), 1);
+    let producer = ran.report["systems"][0]["conditions"]["producer"].as_object().unwrap();
+    assert!(producer.contains_key("enable.idempotence"), "{producer:?}");
+    assert!(
+        ["acks", "linger.ms", "socket.timeout.ms"].iter().all(|it| !producer.contains_key(*it)),
+        "{producer:?}"
+    );
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_retention_and_permitted_duplicates_are_no_failures() {
+    let lab = Lab::new();
+    let retention = "--repeats 1 --set limits=none --set fault.at_s=5 --set load.topic.retention.ms=3000 \
+                     --set load.topic.segment.ms=1000 --set cluster.set.log.retention.check.interval.ms=500";
+    lab.run(Path::new("follower-kill"), "retention", retention).assert("pass", "");
+    let retries = "--repeats 1 --set limits=none --set load.idempotence=false \
+                   --set load.producer.max.in.flight=1 --set load.guarantee=at-least-once";
+    let ran = lab.run(Path::new("leader-pause"), "retries", retries);
+    ran.assert("pass", "");
+    assert_eq!(ran.report["runs"][0]["anomalies"][0]["kind"], "duplicated");
+}
+
+#[test]
 fn a_sweep_applies_each_value_and_the_page_shows_the_real_topic() {
     let lab = Lab::new();
     let sweep = "acks = 1\n[cluster]\nbrokers = 2\ncontrollers = 1\nidle_partitions = 10\n\

@@ -17,7 +17,8 @@ pub fn check(history: &History, final_read: FinalRead) -> Verdict {
     count(history, &keys, &mut verdict);
     find_lost(history, &keys, final_read, &mut verdict);
     find_impossible_reads(history, &keys, &mut verdict);
-    find_broken_order(history, &keys, &mut verdict);
+    find_reordered_sends(history, &keys, &mut verdict);
+    super::reads::check(history, &keys, final_read, &mut verdict);
     find_circles(history, &keys, &mut verdict);
     super::transactions::check(history, &keys, final_read, &mut verdict);
     super::uncommitted::check(history, &keys, &mut verdict);
@@ -48,6 +49,7 @@ fn find_lost(
     final_read: FinalRead,
     verdict: &mut Verdict,
 ) {
+    let log_starts = history.log_starts();
     // How far each key was certainly read: the highest first position of any value that was read.
     let bounds: Vec<Option<u32>> = keys
         .iter()
@@ -63,7 +65,8 @@ fn find_lost(
                 FinalRead::Complete => version.read_last,
                 FinalRead::Partial => version.read,
             };
-            if is_there {
+            let offset = send.offset.or_else(|| keys[send.key as usize].offset(send.value));
+            if is_there || offset.is_some_and(|it| it < log_starts[send.key as usize]) {
                 continue;
             }
             let name = history.name(send.key);
@@ -145,81 +148,16 @@ fn find_precommitted_read(history: &History, operation: &Operation, verdict: &mu
     }
 }
 
-/// What one process saw and sent last, per key.
-#[derive(Default)]
-struct Position {
-    read: HashMap<Key, Value>,
-    sent: HashMap<Key, Value>,
-    subscribed: bool,
-}
-
-fn find_broken_order(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
-    let mut positions: HashMap<u32, Position> = HashMap::new();
+fn find_reordered_sends(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+    let mut last_sent: HashMap<u32, HashMap<Key, Value>> = HashMap::new();
     for operation in history.operations() {
-        let position = positions.entry(operation.process).or_default();
+        let sent = last_sent.entry(operation.process).or_default();
         match &operation.action {
             Action::Assign(kept) | Action::Subscribe(kept) if operation.outcome == Outcome::Ok => {
-                position.read.retain(|key, _| kept.contains(key));
-                position.sent.retain(|key, _| kept.contains(key));
-                position.subscribed = matches!(operation.action, Action::Subscribe(_));
+                sent.retain(|key, _| kept.contains(key));
             }
-            Action::Send(_) | Action::Poll(_) | Action::Transaction(_) => {
-                follow_reads(history, keys, operation, position, verdict);
-                follow_sends(history, keys, operation, position, verdict);
-            }
-            _ => {}
+            _ => follow_sends(history, keys, operation, sent, verdict),
         }
-    }
-}
-
-fn follow_reads(
-    history: &History,
-    keys: &[KeyVersions],
-    operation: &Operation,
-    position: &mut Position,
-    verdict: &mut Verdict,
-) {
-    let mut within: HashMap<Key, Value> = HashMap::new();
-    for poll in operation.polls() {
-        let versions = &keys[poll.key as usize];
-        let earlier_poll = within.get(&poll.key).copied();
-        let before = earlier_poll.or_else(|| position.read.get(&poll.key).copied());
-        let mut previous = before.map(|value| (value, versions.place(value)));
-        // A group member's position may jump between two operations. Within one operation it may not, unless its
-        // assignment changed meanwhile.
-        let mut tolerant = earlier_poll.is_none() && position.subscribed;
-        for (_, value) in &poll.records {
-            let place = versions.place(*value);
-            if let (Some((before, Some(from))), Some(to)) = (previous, place)
-                && to - from != 1
-            {
-                let example = || {
-                    format!(
-                        "{}: process {} read value {value} (offset {}) directly after value \
-                         {before} (offset {})",
-                        history.name(poll.key),
-                        operation.process,
-                        versions.offset(*value).unwrap_or_default(),
-                        versions.offset(before).unwrap_or_default(),
-                    )
-                };
-                let finding = match (tolerant || poll.rebalanced, to > from) {
-                    (false, true) => &mut verdict.skipped,
-                    (false, false) => &mut verdict.reordered,
-                    (true, true) => &mut verdict.group_skipped,
-                    (true, false) => &mut verdict.redelivered,
-                };
-                finding.add(example);
-            }
-            previous = Some((*value, place));
-            tolerant = false;
-        }
-        if let Some((_, value)) = poll.records.last() {
-            within.insert(poll.key, *value);
-        }
-    }
-    if operation.outcome == Outcome::Ok {
-        position.read.extend(within);
     }
 }
 
@@ -227,7 +165,7 @@ fn follow_sends(
     history: &History,
     keys: &[KeyVersions],
     operation: &Operation,
-    position: &mut Position,
+    sent: &mut HashMap<Key, Value>,
     verdict: &mut Verdict,
 ) {
     if operation.outcome == Outcome::Fail {
@@ -237,7 +175,7 @@ fn follow_sends(
         let versions = &keys[send.key as usize];
         // Skip a send with an unknown log position, and compare the next send with the one before it.
         let Some(to) = versions.place(send.value) else { continue };
-        let before = position.sent.insert(send.key, send.value);
+        let before = sent.insert(send.key, send.value);
         if let Some(before) = before
             && versions.place(before).is_some_and(|from| to <= from)
         {

@@ -10,6 +10,7 @@
 //! {"process":8,"outcome":"ok","poll_uncommitted":[["orders-0",[[12,7]]]],"received_us":50}
 //! {"process":8,"outcome":"ok","stable_offset":["orders-0",12,{"from_us":60,"to_us":70}]}
 //! {"process":8,"outcome":"ok","settled":{"key":"orders-0","stable":14,"end":14}}
+//! {"process":8,"outcome":"ok","log_start":["orders-0",10]}
 //! ```
 //!
 //! A send is `[key, offset or null, value]`, a poll a list of `[key, [[offset, value], ...]]`.
@@ -67,6 +68,7 @@ enum ActionForm {
     PollUncommitted(PollForm),
     Init(Box<str>, Span),
     StableOffset(String, i64, Span),
+    LogStart(String, i64),
     Settled { key: String, stable: i64, end: i64 },
 }
 
@@ -122,6 +124,9 @@ pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileE
                 Action::Init(id, span) => ActionForm::Init(id.clone(), *span),
                 &Action::StableOffset(key, offset, span) => {
                     ActionForm::StableOffset(history.name(key).to_owned(), offset, span)
+                }
+                &Action::LogStart(key, offset) => {
+                    ActionForm::LogStart(history.name(key).to_owned(), offset)
                 }
                 &Action::Settled { key, stable, end } => {
                     ActionForm::Settled { key: history.name(key).to_owned(), stable, end }
@@ -201,6 +206,7 @@ fn operation(form: OperationForm, history: &mut History) -> Operation {
             ActionForm::Assign(names) => Action::Assign(keys(names, history)),
             ActionForm::Subscribe(names) => Action::Subscribe(keys(names, history)),
             ActionForm::PollUncommitted(form) => Action::PollUncommitted(poll(form, history)),
+            ActionForm::LogStart(name, offset) => Action::LogStart(history.key(&name), offset),
             ActionForm::Init(id, span) => Action::Init(id, span),
             ActionForm::StableOffset(name, offset, span) => {
                 Action::StableOffset(history.key(&name), offset, span)

@@ -7,6 +7,7 @@
 mod checker;
 mod cycles;
 mod file;
+mod reads;
 mod transactions;
 mod uncommitted;
 mod verdict;
@@ -112,11 +113,13 @@ pub enum Action {
         /// The high watermark, which was listed first.
         end: i64,
     },
+    /// It found that retention has deleted the records of a key below this offset, as the topic's settings permit.
+    LogStart(Key, i64),
     /// It ran a transaction.
     Transaction(Vec<Step>),
     /// It assigned keys to itself manually. Keys that it already had keep their positions.
     Assign(Vec<Key>),
-    /// Its group gave it these keys; from here on it may read records again or skip some.
+    /// Its group gave it these keys; from here on it may read records again, or skip those that another member read.
     Subscribe(Vec<Key>),
 }
 
@@ -227,6 +230,17 @@ impl History {
                 .all(|key| (key as usize) < self.names.len())
         );
         self.operations.push(operation);
+    }
+
+    /// For each key, the offset below which retention has deleted its records.
+    pub fn log_starts(&self) -> Vec<i64> {
+        let mut starts = vec![i64::MIN; self.key_count()];
+        for operation in self.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
+            if let Action::LogStart(key, offset) = operation.action {
+                starts[key as usize] = starts[key as usize].max(offset);
+            }
+        }
+        starts
     }
 
     /// All operations, in the order of their pushes.

@@ -85,7 +85,7 @@ pub struct Verdict {
     pub inconsistent: Finding,
     /// Values read although their send certainly failed.
     pub aborted_read: Finding,
-    /// Readers that jumped over records that others read.
+    /// Readers that jumped over records of the log, and ranges of records that no member of the group received.
     pub skipped: Finding,
     /// Values read before their commit was requested, by their own transaction or by a consumer.
     pub precommitted_read: Finding,

@@ -26,7 +26,7 @@ pub(super) struct Version {
     first_offset: i64,
     /// The place of its last occurrence.
     pub last: u32,
-    /// Its place in the order. None while another value claims the same offset.
+    /// The place of its first occurrence. None while another value claims the same offset.
     pub place: Option<u32>,
 }
 
@@ -36,7 +36,17 @@ pub(super) struct KeyVersions {
     pub values: HashMap<Value, Version>,
     /// The value at each place.
     pub order: Vec<Value>,
+    /// What is known about each place.
+    pub slots: Vec<Slot>,
     evidence: Vec<(i64, Value)>,
+}
+
+/// One offset of a key.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Slot {
+    pub offset: i64,
+    /// Different values were observed there.
+    pub is_contested: bool,
 }
 
 impl KeyVersions {
@@ -48,6 +58,11 @@ impl KeyVersions {
     /// The place of the value, if it is known without doubt.
     pub(super) fn place(&self, value: Value) -> Option<i64> {
         self.values.get(&value).and_then(|version| version.place).map(i64::from)
+    }
+
+    /// The place of an offset that was observed.
+    pub(super) fn place_of_offset(&self, offset: i64) -> usize {
+        self.slots.partition_point(|slot| slot.offset < offset)
     }
 
     fn saw(&mut self, offset: i64, value: Value) -> &mut Version {
@@ -68,6 +83,7 @@ impl KeyVersions {
             let place = self.order.len() as u32;
             let (offset, chosen) = claims[0];
             self.order.push(chosen);
+            self.slots.push(Slot { offset, is_contested: claims.len() > 1 });
             if claims.len() > 1 {
                 verdict.inconsistent.add(|| {
                     let values: Vec<_> = claims.iter().map(|(_, value)| value).collect();
@@ -90,7 +106,7 @@ impl KeyVersions {
                 }
                 version.last = place;
                 if *value == chosen {
-                    version.place = Some(place);
+                    version.place.get_or_insert(place);
                 }
             }
         }

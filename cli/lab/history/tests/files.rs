@@ -259,6 +259,7 @@ fn the_file_form_gives_back_what_was_written() {
 {"process":8,"outcome":"ok","poll_uncommitted":[["x",[[1,1]]]],"received_us":50,"rebalanced":["x"]}
 {"process":8,"outcome":"ok","stable_offset":["x",12,{"from_us":60,"to_us":70}]}
 {"process":8,"outcome":"ok","settled":{"key":"x","stable":13,"end":14}}
+{"process":8,"outcome":"ok","log_start":["x",2]}
 {"process":3,"outcome":"ok","subscribe":[]}"#,
     );
     let first = history::read(text.as_bytes()).unwrap();

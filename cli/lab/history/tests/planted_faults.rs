@@ -125,8 +125,13 @@ fn duplicate(history: &mut History, random: &mut StdRng) {
 
 /// One reader misses one record that the others read.
 fn skip_one(history: &mut History, random: &mut StdRng) {
+    skip_in(READERS, history, random);
+}
+
+/// The same for one of the first `readers`. What the last reader misses is also lost.
+fn skip_in(readers: u32, history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
-    let reader = FIRST_READER + random.random_range(0..READERS);
+    let reader = FIRST_READER + random.random_range(0..readers);
     history.operations_mut().retain_mut(|operation| {
         if let Action::Poll(polls) = &mut operation.action
             && operation.process == reader
@@ -246,6 +251,30 @@ fn lie_about_the_offset(history: &mut History, random: &mut StdRng) {
     send.offset = Some(offset + random.random_range(1..20));
 }
 
+/// A record that was never produced follows the last one.
+fn append_a_phantom(history: &mut History, random: &mut StdRng) {
+    let (key, _) = anywhere(random);
+    records_of(history, key).last().unwrap().push((RECORDS_PER_KEY, 7_777_777));
+}
+
+/// A second member of a group continues `distance` records after the position of the first.
+fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
+    let (key, offset) = anywhere(random);
+    for (member, offsets) in [(60, 0..offset), (61, offset + distance..RECORDS_PER_KEY)] {
+        let records = offsets.map(|it| (it, value_at(key, it))).collect();
+        let poll = Poll { key, rebalanced: false, received_us: None, records };
+        let actions = [Action::Subscribe(vec![key]), Action::Poll(vec![poll])];
+        history.operations_mut().splice(0..0, actions.map(|it| operation(member, Outcome::Ok, it)));
+    }
+}
+
+/// The start of a partition is gone. Retention explains all but `excess` records of that.
+fn expire(history: &mut History, random: &mut StdRng, excess: i64) {
+    let (key, offset) = anywhere(random);
+    records_of(history, key).for_each(|records| records.retain(|record| record.0 >= offset));
+    history.push(operation(70, Outcome::Ok, Action::LogStart(key, offset - excess)));
+}
+
 const FAULTS: [(&str, Plant, Found); 13] = [
     ("lose", lose, |verdict| verdict.lost.count),
     ("lose the tail", lose_the_tail, |verdict| verdict.lost.count),
@@ -288,5 +317,45 @@ fn most_planted_faults_are_found_without_a_final_read_too() {
         plant(&mut history, &mut random);
         let verdict = check(&history, FinalRead::Partial);
         assert!(found(&verdict) > 0, "{name}: {verdict}");
+    }
+}
+
+#[test]
+fn these_anomalies_give_their_findings_and_no_others() {
+    let cases: [(Plant, &[&str]); 17] = [
+        (lose, &["lost"]),
+        (lose_the_tail, &["lost"]),
+        (lose_what_was_read, &["lost"]),
+        (duplicate, &["duplicated"]),
+        (|history, random| skip_in(READERS - 1, history, random), &["skipped"]),
+        (read_again, &["reordered"]),
+        (reorder, &["reordered"]),
+        (abort, &["aborted_read"]),
+        (append_a_phantom, &["phantom"]),
+        (|history, random| hand_over(history, random, 1), &["skipped"]),
+        (|history, random| expire(history, random, 1), &["lost"]),
+        // These plant two anomalies.
+        (replace, &["lost", "inconsistent"]),
+        (misplace, &["lost", "phantom"]),
+        // The acknowledged offset of a value counts as a second copy.
+        (swap, &["duplicated", "inconsistent"]),
+        // These are legal.
+        (|history, random| hand_over(history, random, 0), &[]),
+        (|history, random| hand_over(history, random, -1), &[]),
+        (|history, random| expire(history, random, 0), &[]),
+    ];
+    for (case, (plant, expected)) in cases.into_iter().enumerate() {
+        for seed in 0..10 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut history = clean(&mut random);
+            plant(&mut history, &mut random);
+            let verdict = check(&history, FinalRead::Complete);
+            let found: Vec<&str> = verdict.violations().map(|(name, _)| name).collect();
+            assert_eq!(found, expected, "case {case}, seed {seed}: {verdict}");
+            assert!(
+                verdict.violations().all(|(_, it)| it.examples[0].contains("offset")),
+                "{verdict}"
+            );
+        }
     }
 }

@@ -42,6 +42,7 @@ const MORE: &[BuiltIn] = experiments![
     "mode-switch",
     "switch-kills",
     "transactions",
+    "coordinator-kill",
     "zombie",
     "mute",
     "deaf",
@@ -198,7 +199,7 @@ mod tests {
             ("\nbrokers = 3", "\nbrokers = 30", "brokers", "30 is not between 1 and 9"),
             ("kill = \"leader 0\"", "kil = \"leader 0\"", "kill", "did you mean `kill`?"),
             ("kill = \"leader 0\"", "kill = \"leadr 0\"", "kill", "did you mean 'leader'?"),
-            ("timeouts = \"responsive\"", "timeouts = \"equl\"", "timeouts", "mean `equal`?"),
+            ("timeouts = \"equal\"", "timeouts = \"equl\"", "timeouts", "mean `equal`?"),
         ] {
             let error = refused(from, to);
             assert!(error.starts_with(&line_of(line)), "{error}");

@@ -17,6 +17,10 @@ pub enum FaultTarget {
     Follower(i32),
     /// The broker with this number.
     Broker(i32),
+    /// The coordinator of the workload's consumer group.
+    GroupCoordinator,
+    /// The transaction coordinator of the workload's first producer.
+    TransactionCoordinator,
     /// The active controller.
     ActiveController,
     /// A controller that would take over.
@@ -45,12 +49,20 @@ pub enum FaultTarget {
 
 const WORDS: &str = "leader N, follower N, broker N, brokers, controller active, controller standby, controllers, \
                      zookeeper leader, zookeeper follower, zookeepers, majority, all, \
-                     controller old, controller new, command";
+                     group coordinator, transaction coordinator, controller old, controller new, command";
 
 impl FaultTarget {
     /// Whether there must be a ZooKeeper ensemble.
     pub(crate) fn is_of_the_ensemble(self) -> bool {
         matches!(self, Self::ZooKeeperLeader | Self::ZooKeeperFollower | Self::ZooKeepers)
+    }
+
+    /// Whether it names the same servers whatever their roles are.
+    pub(crate) fn is_fixed(self) -> bool {
+        matches!(
+            self,
+            Self::Broker(_) | Self::Brokers | Self::Controllers | Self::ZooKeepers | Self::All
+        )
     }
 
     /// Whether this target exists only during a mode switch.
@@ -72,6 +84,8 @@ impl FromStr for FaultTarget {
             ("leader", _) => Self::Leader(number()?),
             ("follower", _) => Self::Follower(number()?),
             ("broker", _) => Self::Broker(number()?),
+            ("group", "coordinator") => Self::GroupCoordinator,
+            ("transaction", "coordinator") => Self::TransactionCoordinator,
             ("brokers", "") => Self::Brokers,
             ("controller", "active") => Self::ActiveController,
             ("controller", "standby") => Self::StandbyController,
@@ -105,6 +119,8 @@ impl fmt::Display for FaultTarget {
             Self::Leader(partition) => write!(f, "the leader of partition {partition}"),
             Self::Follower(partition) => write!(f, "a follower of partition {partition}"),
             Self::Broker(id) => write!(f, "broker {id}"),
+            Self::GroupCoordinator => f.write_str("the group coordinator"),
+            Self::TransactionCoordinator => f.write_str("a transaction coordinator"),
             Self::ActiveController => f.write_str("the active controller"),
             Self::StandbyController => f.write_str("a standby controller"),
             Self::ZooKeeperLeader => f.write_str("the ZooKeeper leader"),

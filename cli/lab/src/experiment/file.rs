@@ -77,6 +77,9 @@ impl Experiment {
             })?;
         }
         name.clone_into(&mut experiment.name);
+        let table: Table = toml::from_str(text).map_err(malformed)?;
+        experiment.names_timeouts =
+            table.keys().chain(overrides.iter().map(|(key, _)| key)).any(|key| key == "timeouts");
         Ok(experiment)
     }
 

@@ -20,7 +20,7 @@ pub(crate) use file::toml_error;
 pub use file::{FileError, line_of};
 pub use properties::{Acks, Properties};
 pub use sweep::{Metric, Sweep};
-pub use workload::Load;
+pub use workload::{Guarantee, Load, Profile};
 
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,9 @@ pub struct Experiment {
     /// The failure detection timeouts.
     #[serde(default)]
     pub timeouts: Timeouts,
+    /// Whether the file or an override sets `timeouts`.
+    #[serde(skip)]
+    pub names_timeouts: bool,
     /// The servers.
     #[serde(default)]
     pub cluster: Cluster,
@@ -83,6 +86,8 @@ pub enum Measure {
     Writes,
     /// The longest time in which a consumer got nothing from a partition.
     Reads,
+    /// The longest time in which the consumer group got no new record from a partition.
+    Group,
     /// The longest time in which no administrative request succeeded.
     Admin,
 }
@@ -133,6 +138,9 @@ pub struct Limits {
     /// The longest time that a partition may go without delivering a record to consumers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_gap_ms: Option<u32>,
+    /// Replaces `read_gap_ms` for the consumer group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_gap_ms: Option<u32>,
     /// The longest time without a successful administrative request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_gap_ms: Option<u32>,
@@ -165,6 +173,14 @@ impl Experiment {
                 ));
             }
         }
+        for (key, needs_group) in [
+            ("measure", self.measure == Measure::Group),
+            ("group_gap_ms", self.limits.group_gap_ms.is_some()),
+        ] {
+            if needs_group && self.load.members == 0 {
+                return Err((key.into(), "there is no group to measure; set load.members".into()));
+            }
+        }
         self.load.validate()
     }
 
@@ -178,6 +194,7 @@ impl Experiment {
     /// Describes how the conditions of two experiments differ, if they do.
     pub fn differs_from(&self, other: &Self) -> Option<String> {
         let parts = [
+            ("their faults", self.faults != other.faults || self.draw != other.draw),
             ("their timeouts", self.timeouts != other.timeouts),
             ("their cluster configuration", self.cluster != other.cluster),
             ("their workload", self.load != other.load),

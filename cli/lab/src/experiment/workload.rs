@@ -1,7 +1,7 @@
 //! The `[load]` section: the test topic and its clients.
 
 use rdkafka::ClientConfig;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::file::{some_within, within};
 use super::properties::{Acks, Properties};
@@ -18,6 +18,28 @@ const RESERVED: [(&str, &str); 5] = [
 /// Whether a client property holds a credential.
 pub(super) fn is_secret(key: &str) -> bool {
     [".password", ".secret", ".key.pem", ".oauthbearer.config"].iter().any(|it| key.ends_with(it))
+}
+
+/// The client properties that an experiment starts from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Profile {
+    /// librdkafka's timeouts and backoffs, as in an application that sets none.
+    Default,
+    /// Short timeouts and backoffs, so that a gap measures the cluster.
+    #[default]
+    Tuned,
+}
+
+/// What the application behind the workload requires.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Guarantee {
+    /// Each record is stored once.
+    #[default]
+    ExactlyOnce,
+    /// Duplicates are counted, but do not fail a run.
+    AtLeastOnce,
 }
 
 /// What clients do. Producers send on a fixed schedule.
@@ -49,6 +71,10 @@ pub struct Load {
     pub acks: Option<Acks>,
     /// `None`: enabled if `acks` allows it.
     pub idempotence: Option<bool>,
+    /// Whether duplicates fail a run.
+    pub guarantee: Guarantee,
+    /// The base of the client properties.
+    pub profile: Profile,
     /// The configuration of the test topic.
     pub topic: Properties,
     /// Properties of producers and consumers.
@@ -71,6 +97,8 @@ impl Default for Load {
             transaction_ms: 0,
             acks: None,
             idempotence: None,
+            guarantee: Guarantee::default(),
+            profile: Profile::default(),
             topic: Properties::default(),
             client: Properties::default(),
             producer: Properties::default(),

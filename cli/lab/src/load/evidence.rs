@@ -6,8 +6,9 @@ use crate::publisher::lock;
 use history::{Action, History, Operation, Outcome, Send};
 
 use super::Run;
-use super::payload::value_of;
+use super::payload::{producer_of, value_of};
 use super::reader::{ReadLog, Role};
+use super::retention::Retention;
 
 /// One producer's sends, by sequence number.
 #[derive(Debug, Default)]
@@ -67,6 +68,28 @@ pub(super) fn acknowledged_ends(run: &Run) -> BTreeMap<i32, i64> {
         }
     }
     ends
+}
+
+/// Lowers each partition's log start offset to the first acknowledged record that retention had to keep.
+pub(super) fn limit_log_starts(
+    run: &Run,
+    retention: Retention,
+    value_bytes: usize,
+    starts: &mut [i64],
+) {
+    let (ends, now_us) = (acknowledged_ends(run), run.clock.now_us());
+    for log in run.sends.iter().map(lock) {
+        for it in &log.acknowledgements {
+            let SendOutcome(offset @ 0..) = log.outcomes[producer_of(it.value).1 as usize] else {
+                continue;
+            };
+            let later_records = (ends[&it.partition] - offset) as u64;
+            if retention.keeps(now_us.saturating_sub(it.due_us), later_records, value_bytes) {
+                let start = &mut starts[it.partition as usize];
+                *start = offset.min(*start);
+            }
+        }
+    }
 }
 
 /// Every acknowledgement that any producer got, in the order of their arrival.

@@ -20,12 +20,14 @@ mod evidence;
 mod payload;
 mod producer;
 mod reader;
+mod retention;
+pub(crate) mod settings;
 mod transactional;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ::client::Bootstrap;
 use anyhow::{Context, bail, ensure};
@@ -40,6 +42,7 @@ use history::{Action, FinalRead, History, Key, Verdict};
 
 pub use evidence::Acknowledgement;
 pub use payload::HEADER_BYTES;
+pub(crate) use retention::Retention;
 
 use evidence::{Evidence, SendLog};
 use producer::ProducerTask;
@@ -122,6 +125,9 @@ pub struct Load {
     first_offsets: BTreeMap<i32, i64>,
     producers: Vec<JoinHandle<anyhow::Result<()>>>,
     readers: Vec<JoinHandle<anyhow::Result<ReadLog>>>,
+    retention: Retention,
+    /// Earlier rebalances belong to the warm-up.
+    steady_since: Instant,
     _clients: StopWhenDropped,
 }
 
@@ -144,6 +150,10 @@ struct Run {
     partitions: i32,
     write_gaps: SharedGaps,
     read_gaps: SharedGaps,
+    /// `None` without a group.
+    group_gaps: Option<SharedGaps>,
+    /// The consumers that have received a record since their assignment last changed.
+    reading: Arc<Mutex<BTreeSet<u32>>>,
     sends: Arc<Vec<Mutex<SendLog>>>,
     /// One more than the highest offset that any member of the group received, per partition.
     group_positions: Arc<Mutex<BTreeMap<i32, i64>>>,
@@ -151,6 +161,12 @@ struct Run {
     stop_reading: Arc<AtomicBool>,
     /// Tells clients to stop waiting, because the load was dropped or its topic is gone.
     abandoned: Arc<AtomicBool>,
+}
+
+impl Run {
+    fn consumer_gaps(&self) -> impl Iterator<Item = &SharedGaps> {
+        self.group_gaps.iter().chain([&self.read_gaps])
+    }
 }
 
 /// The final results of a load.
@@ -166,6 +182,10 @@ pub struct LoadReport {
     pub write_gaps: Vec<PhaseGap>,
     /// The same for the first live reader: from the time a record was due to its arrival.
     pub read_gaps: Vec<PhaseGap>,
+    /// The same for the first delivery to any member of the group. Empty without a group.
+    pub group_gaps: Vec<PhaseGap>,
+    /// The most rebalances that a member took part in after the warm-up.
+    pub rebalances: u64,
     /// Records that the group received again.
     pub redelivered: u64,
     /// Records of earlier runs on the same topic, which were skipped.
@@ -219,6 +239,8 @@ impl Load {
             partitions,
             write_gaps: gaps(),
             read_gaps: gaps(),
+            group_gaps: (options.group_members > 0).then(gaps),
+            reading: Arc::default(),
             sends: Arc::new(sends),
             group_positions: Arc::default(),
             stop_sending: Arc::default(),
@@ -243,7 +265,16 @@ impl Load {
                 None => tokio::spawn(ProducerTask::new(&options, run.clone(), index)?.run()),
             });
         }
-        let load = Load { options, run, first_offsets, producers, readers, _clients: clients };
+        let load = Load {
+            options,
+            run,
+            first_offsets,
+            producers,
+            readers,
+            retention: Retention::default(),
+            steady_since: Instant::now(),
+            _clients: clients,
+        };
         load.warm_up().await?;
         Ok(load)
     }
@@ -277,6 +308,35 @@ impl Load {
         Ok(())
     }
 
+    /// Waits until every consumer receives records, and the group does so from every partition.
+    pub(crate) async fn wait_for_consumers(&mut self) -> anyhow::Result<()> {
+        let LoadOptions { readers, group_members, final_read_timeout_ms, .. } = self.options;
+        let expected = readers + group_members.min(self.run.partitions as usize);
+        let deadline = Instant::now() + Duration::from_millis(final_read_timeout_ms.into());
+        loop {
+            let reading = lock(&self.run.reading).len();
+            if expected <= reading && self.run.consumer_gaps().all(|it| lock(it).all_answered()) {
+                break;
+            }
+            ensure!(
+                Instant::now() < deadline,
+                "the consumers were not steady after {} s ({reading} of {expected} receive records); \
+                 check load.consumer and the group coordinator",
+                final_read_timeout_ms / 1000
+            );
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        // With `auto.offset.reset=latest`, the records from before the group formed never arrive.
+        self.run.consumer_gaps().for_each(|it| lock(it).forget_pending());
+        self.steady_since = Instant::now();
+        Ok(())
+    }
+
+    /// Records that this retention deletes do not count as lost.
+    pub(crate) fn permit_deletion(&mut self, retention: Retention) {
+        self.retention = retention;
+    }
+
     /// The clock by which everything is measured.
     pub fn clock(&self) -> RunClock {
         self.run.clock
@@ -286,12 +346,12 @@ impl Load {
     pub fn mark_fault(&self, name: &str) {
         let now_us = self.run.clock.now_us();
         lock(&self.run.write_gaps).mark(name, now_us);
-        lock(&self.run.read_gaps).mark(name, now_us);
+        self.run.consumer_gaps().for_each(|it| lock(it).mark(name, now_us));
     }
 
-    /// The measurements of write gaps and read gaps.
-    pub(crate) fn gaps(&self) -> [SharedGaps; 2] {
-        [self.run.write_gaps.clone(), self.run.read_gaps.clone()]
+    /// The measurements of write gaps, read gaps and group gaps.
+    pub(crate) fn gaps(&self) -> (SharedGaps, SharedGaps, Option<SharedGaps>) {
+        (self.run.write_gaps.clone(), self.run.read_gaps.clone(), self.run.group_gaps.clone())
     }
 
     /// The cluster no longer has the topic. Clients stop waiting for it, and the final read is empty.
@@ -321,7 +381,16 @@ impl Load {
 
     /// Stops the producers, waits for pending deliveries, reads the topic to its end and runs the checker.
     pub async fn stop_and_check(self) -> anyhow::Result<LoadReport> {
-        let Load { options, run, first_offsets, producers, readers, _clients } = self;
+        let Load {
+            options,
+            run,
+            first_offsets,
+            producers,
+            readers,
+            retention,
+            steady_since,
+            _clients,
+        } = self;
         let (mut stopped, mut remarks) = (Vec::new(), Vec::new());
         run.stop_sending.store(true, Ordering::Relaxed);
         for producer in producers {
@@ -347,8 +416,12 @@ impl Load {
             logs.push(reader.await.context("a workload consumer panicked")??);
         }
         let read_gaps = finish(&run.read_gaps);
+        let group_gaps = run.group_gaps.as_ref().map(finish).unwrap_or_default();
+        let rebalances =
+            |log: &ReadLog| log.rebalances.iter().filter(|at| steady_since < **at).count();
+        let rebalances = logs.iter().map(rebalances).max().unwrap_or(0) as u64;
 
-        let (mut final_log, end) = final_read(&options, &run, &first_offsets).await?;
+        let (mut final_log, end) = final_read(&options, &run, &first_offsets, retention).await?;
         let final_read = match &end {
             // A hanging transaction hides the records behind it. They are not lost.
             ReadEnd::Complete if settled.iter().any(transactional::hangs) => FinalRead::Partial,
@@ -382,6 +455,8 @@ impl Load {
             cut_off: sent >= options.records_max,
             write_gaps,
             read_gaps,
+            group_gaps,
+            rebalances,
             redelivered,
             of_other_runs,
             final_read_complete: final_read == FinalRead::Complete,
@@ -399,6 +474,7 @@ async fn final_read(
     options: &LoadOptions,
     run: &Run,
     first_offsets: &BTreeMap<i32, i64>,
+    retention: Retention,
 ) -> anyhow::Result<(ReadLog, ReadEnd)> {
     let ends = evidence::acknowledged_ends(run);
     let extents: BTreeMap<i32, Extent> = first_offsets
@@ -417,11 +493,18 @@ async fn final_read(
     if run.abandoned.load(Ordering::Relaxed) {
         return Ok((log, ReadEnd::Complete));
     }
+    let (run, value_bytes) = (run.clone(), options.value_bytes);
     tokio::task::spawn_blocking(move || {
-        let end = crate::final_read::read_topic(config, &topic, &extents, limit, |message| {
-            log.record(message);
-        })?;
+        let end =
+            crate::final_read::read_topic(config.clone(), &topic, &extents, limit, |message| {
+                log.record(message);
+            })?;
         log.end_operation();
+        if retention.may_delete(run.clock.now_us()) {
+            let mut starts = client::log_starts(&config, &topic, run.partitions)?;
+            evidence::limit_log_starts(&run, retention, value_bytes, &mut starts);
+            (0..).zip(starts).for_each(|(key, start)| log.push(Action::LogStart(key, start)));
+        }
         Ok((log, end))
     })
     .await

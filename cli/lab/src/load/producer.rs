@@ -11,7 +11,7 @@ use crate::publisher::{Delivered, Outgoing, Publisher, Schedule, Ticket, lock};
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
 use super::payload::{encode, producer_of, value_of};
-use super::{LoadOptions, Run};
+use super::{LoadOptions, Run, settings};
 
 pub(super) struct ProducerTask {
     index: usize,
@@ -30,15 +30,8 @@ pub(super) struct ProducerTask {
 impl ProducerTask {
     pub(super) fn new(options: &LoadOptions, run: Run, index: usize) -> anyhow::Result<Self> {
         let mut config = client::config(&options.bootstrap, &options.client);
-        config
-            // The clients of an interrupted run must not recreate its deleted topic.
-            .set("allow.auto.create.topics", "false")
-            .set("client.id", format!("janus-load-{index}"))
-            .set("message.timeout.ms", options.delivery_timeout_ms.to_string())
-            .set("linger.ms", "1")
-            .set("enable.idempotence", "true")
-            .set("acks", "all");
-        client::apply(&mut config, &options.producer);
+        config.set("client.id", format!("janus-load-{index}"));
+        client::apply(&mut config, &settings::of_producers(options));
         let (sends, clock) = (Arc::clone(&run.sends), run.clock);
         let publisher = Publisher::as_configured(
             &config,
@@ -112,12 +105,14 @@ impl ProducerTask {
         let value = value_of(self.index, sequence);
         encode(bytes, self.run.id, value, intended_us, self.value_bytes);
         lock(&self.run.sends[self.index]).outcomes.push(SendOutcome::UNKNOWN);
-        lock(&self.run.read_gaps).sent(partition as usize, intended_us);
+        self.run.consumer_gaps().for_each(|it| lock(it).sent(partition as usize, intended_us));
         let outgoing = Outgoing { topic: &self.topic, partition, key: None, value: bytes };
         let ticket = Ticket { tag: value, slot: partition as usize, intended_us };
         if let Err(error) = self.publisher.send(outgoing, ticket).await {
             lock(&self.run.sends[self.index]).outcomes[sequence as usize] = SendOutcome::NOT_SENT;
-            lock(&self.run.read_gaps).withdrawn(partition as usize, intended_us);
+            self.run
+                .consumer_gaps()
+                .for_each(|it| lock(it).withdrawn(partition as usize, intended_us));
             let why = self.publisher.fatal_error().unwrap_or_else(|| error.to_string());
             bail!("workload producer {} failed: {why}", self.index);
         }

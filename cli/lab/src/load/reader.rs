@@ -16,13 +16,11 @@ use history::{Action, Key, Operation, Outcome, Poll};
 
 use super::commits::OrderedCommits;
 use super::payload::{Payload, decode};
+use super::settings::{self, AUTO_COMMIT, COMMIT_INTERVAL};
 use super::{LoadOptions, Run, evidence};
 
 /// Records of one poll operation at most; more are the next one's.
 const OPERATION_RECORDS_MAX: usize = 1000;
-
-const AUTO_COMMIT: &str = "enable.auto.commit";
-const COMMIT_INTERVAL: &str = "auto.commit.interval.ms";
 
 const FIRST_READER: u32 = 1000;
 const FIRST_MEMBER: u32 = 2000;
@@ -46,6 +44,8 @@ pub(super) struct ReadLog {
     pub operations: Vec<Operation>,
     pub of_other_runs: u64,
     pub remarks: Vec<String>,
+    /// When the group completed each rebalance that this member took part in.
+    pub rebalances: Vec<Instant>,
     run_id: u64,
     clock: RunClock,
     polls: BTreeMap<Key, Poll>,
@@ -61,6 +61,7 @@ impl ReadLog {
             operations: Vec::new(),
             of_other_runs: 0,
             remarks: Vec::new(),
+            rebalances: Vec::new(),
             run_id: run.id,
             clock: run.clock,
             polls: BTreeMap::new(),
@@ -122,6 +123,14 @@ impl ReadLog {
         }
     }
 
+    /// Whether the group has been at this offset before, so that the record is no progress.
+    fn is_redelivery(&self, message: &BorrowedMessage<'_>) -> bool {
+        matches!(self.role, Role::Member { .. })
+            && lock(&self.positions)
+                .get(&message.partition())
+                .is_some_and(|it| message.offset() < *it)
+    }
+
     fn reached(&self, ends: &BTreeMap<i32, i64>) -> bool {
         let positions = lock(&self.positions);
         let reached = |(partition, end)| positions.get(partition).is_some_and(|it| it >= end);
@@ -134,6 +143,7 @@ impl ReadLog {
 struct Assignments {
     assigned: Mutex<BTreeSet<Key>>,
     changes: Mutex<Vec<Vec<Key>>>,
+    rebalances: Mutex<Vec<Instant>>,
     commits: Option<OrderedCommits>,
 }
 
@@ -152,6 +162,9 @@ impl ConsumerContext for Assignments {
         let keys = |list: &TopicPartitionList| -> BTreeSet<Key> {
             list.elements().iter().map(|element| element.partition() as Key).collect()
         };
+        if let Rebalance::Assign(_) = rebalance {
+            lock(&self.rebalances).push(Instant::now());
+        }
         let mut assigned = lock(&self.assigned);
         *assigned = match rebalance {
             Rebalance::Assign(added) => &*assigned | &keys(added),
@@ -168,20 +181,18 @@ pub(super) struct ReaderTask {
     log: ReadLog,
     run: Run,
     finish_timeout: Duration,
+    /// Whether it has received a record since its assignment last changed.
+    is_reading: bool,
 }
 
 impl ReaderTask {
     pub(super) fn new(options: &LoadOptions, run: Run, role: Role) -> anyhow::Result<ReaderTask> {
         let mut config = client::config(&options.bootstrap, &options.client);
-        config
-            .set("group.id", format!("{}-load", options.topic))
-            .set("auto.offset.reset", "earliest")
-            .set(COMMIT_INTERVAL, "1000");
-        client::apply(&mut config, &options.consumer);
+        config.set("group.id", settings::group_id(&options.topic));
+        client::apply(&mut config, &settings::of_consumers(options));
         // An experiment that sets `enable.auto.commit` gets librdkafka's behavior.
         let mut commits = None;
-        if config.get(AUTO_COMMIT).is_none() {
-            config.set(AUTO_COMMIT, "false");
+        if options.consumer.iter().all(|(key, _)| key != AUTO_COMMIT) {
             let interval_ms = config
                 .get(COMMIT_INTERVAL)
                 .and_then(|it| it.parse().ok())
@@ -209,7 +220,7 @@ impl ReaderTask {
             Role::Final => {}
         }
         let finish_timeout = Duration::from_millis(u64::from(options.final_read_timeout_ms));
-        Ok(ReaderTask { consumer: Arc::new(consumer), log, run, finish_timeout })
+        Ok(ReaderTask { consumer: Arc::new(consumer), log, run, finish_timeout, is_reading: false })
     }
 
     /// Reads until the load has stopped and everything acknowledged has come, or time is over.
@@ -251,27 +262,41 @@ impl ReaderTask {
                 last_error = Some(error.to_string());
             }
         }
+        self.log.rebalances = std::mem::take(&mut lock(&self.consumer.context().rebalances));
         Ok(self.log)
     }
 
     /// One wait for records, then all that are at hand.
     fn poll(&mut self) -> Result<(), rdkafka::error::KafkaError> {
-        let measures = matches!(self.log.role, Role::Reader { index: 0, .. });
+        let gaps = match self.log.role {
+            Role::Reader { index: 0, .. } => Some(&self.run.read_gaps),
+            Role::Member { .. } => self.run.group_gaps.as_ref(),
+            _ => None,
+        };
         let mut timeout = Duration::from_millis(100);
         loop {
             let polled = self.consumer.poll(timeout);
             for keys in std::mem::take(&mut *lock(&self.consumer.context().changes)) {
                 self.log.end_operation();
                 self.log.push(Action::Subscribe(keys));
+                self.is_reading = false;
+                lock(&self.run.reading).remove(&self.log.process());
             }
             match polled {
                 Some(Ok(message)) => {
                     let partition = message.partition() as usize;
-                    if let Some(intended_us) = self.log.record(&message)
-                        && measures
-                    {
-                        let now_us = self.run.clock.now_us();
-                        lock(&self.run.read_gaps).acknowledged(partition, intended_us, now_us);
+                    if !std::mem::replace(&mut self.is_reading, true) {
+                        lock(&self.run.reading).insert(self.log.process());
+                    }
+                    let is_redelivery = self.log.is_redelivery(&message);
+                    match self.log.record(&message).zip(gaps) {
+                        Some((due_us, gaps)) if is_redelivery => {
+                            lock(gaps).withdrawn(partition, due_us)
+                        }
+                        Some((due_us, gaps)) => {
+                            lock(gaps).acknowledged(partition, due_us, self.run.clock.now_us())
+                        }
+                        None => {}
                     }
                 }
                 Some(Err(error)) => return Err(error),

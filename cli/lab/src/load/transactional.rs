@@ -13,12 +13,12 @@ use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
 use super::payload::{encode, producer_of, value_of};
+use super::settings::{self, TRANSACTION_TIMEOUT, transactional_id};
 use super::{LoadOptions, Run};
 use crate::client;
 use crate::publisher::{Schedule, lock};
 use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Of one blocking call, so that an interrupted run exits soon.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -84,7 +84,8 @@ impl TransactionalTask {
     }
 
     async fn init(&self) -> anyhow::Result<()> {
-        let (id, from_us) = (transactional_id(&self.options, self.index), self.run.clock.now_us());
+        let (id, from_us) =
+            (transactional_id(&self.options.topic, self.index), self.run.clock.now_us());
         let result = self.call(|it| it.init_transactions(CALL_TIMEOUT)).await;
         result.with_context(|| format!("cannot initialize the transactional producer {id}"))?;
         self.record(
@@ -105,7 +106,7 @@ impl TransactionalTask {
         };
         let mut sends: Vec<Send> = sequences.map(send).collect();
         if end == End::Commit {
-            for gaps in [&self.run.write_gaps, &self.run.read_gaps] {
+            for gaps in self.run.consumer_gaps().chain([&self.run.write_gaps]) {
                 sends.iter().for_each(|it| lock(gaps).sent(it.key as usize, self.due_us(it)));
             }
         }
@@ -178,7 +179,7 @@ impl TransactionalTask {
             (send.key as usize, self.due_us(send), self.run.clock.now_us());
         if outcome != Outcome::Ok {
             lock(&self.run.write_gaps).gave_up(partition, due_us);
-            lock(&self.run.read_gaps).withdrawn(partition, due_us);
+            self.run.consumer_gaps().for_each(|it| lock(it).withdrawn(partition, due_us));
             return;
         }
         lock(&self.run.write_gaps).acknowledged(partition, due_us, at_us);
@@ -203,19 +204,12 @@ impl TransactionalTask {
     }
 }
 
-fn transactional_id(options: &LoadOptions, index: usize) -> String {
-    format!("{}-load-{index}", options.topic)
-}
-
 fn create(options: &LoadOptions, index: usize) -> anyhow::Result<FutureProducer> {
     let mut config = client::config(&options.bootstrap, &options.client);
     config
-        .set("allow.auto.create.topics", "false")
         .set("client.id", format!("janus-load-{index}"))
-        .set("transactional.id", transactional_id(options, index))
-        .set("transaction.timeout.ms", TRANSACTION_TIMEOUT.as_millis().to_string())
-        .set("linger.ms", "1");
-    client::apply(&mut config, &options.producer);
+        .set("transactional.id", transactional_id(&options.topic, index));
+    client::apply(&mut config, &settings::of_producers(options));
     config.create().context("cannot create a Kafka producer")
 }
 

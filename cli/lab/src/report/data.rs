@@ -4,12 +4,14 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::differences::{self, Difference};
 use super::not_shown::not_shown;
 use crate::experiment::{Limits, Measure, Timeouts};
 use crate::run::cycle::{
-    Checks, CloseUp, Cost, Cycle, Event, Judge, Offending, Phases, Share, Timeline, Unobserved,
+    Anomaly, Checks, CloseUp, Cost, Cycle, Event, Group, Judge, Offending, Phases, Share, Timeline,
+    Unobserved,
 };
-use crate::run::{Host, Plan, Results, Setup, cycle::Gaps};
+use crate::run::{Conditions, Host, Plan, Results, Setup, cycle::Gaps};
 use history::Judgement;
 
 /// The final report of a run. The field names are stable, because scripts read them.
@@ -63,6 +65,9 @@ pub struct Report {
     /// The command that reproduces the run; one for each run in a comparison.
     #[serde(default)]
     pub commands: Vec<String>,
+    /// The conditions that were not the same for all systems.
+    #[serde(default)]
+    pub differences: Vec<Difference>,
 }
 
 fn always() -> bool {
@@ -122,6 +127,12 @@ pub struct Run {
     /// The command that runs only this repeat, if it did not pass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// What the consumer group observed. `null` without a group.
+    #[serde(default)]
+    pub group: Option<Group>,
+    /// Each kind of anomaly that was found, with its evidence.
+    #[serde(default)]
+    pub anomalies: Vec<Anomaly>,
 }
 
 /// All measurements of one system. Lists have an entry for each conclusive repeat.
@@ -165,6 +176,12 @@ pub struct SystemReport {
     /// The broker session timeout that the lab or the cluster description set.
     #[serde(default)]
     pub session_ms: Option<u32>,
+    /// The longest group gap of each repeat.
+    #[serde(default)]
+    pub group_gap_ms: Vec<f64>,
+    /// The effective conditions. Earlier releases did not record them.
+    #[serde(default)]
+    pub conditions: Option<Conditions>,
 }
 
 /// The repeat with the median gap, which the report shows in detail.
@@ -289,7 +306,8 @@ impl Report {
             })
         });
         let mut verdict = together(cycles.iter().map(|cycle| cycle.verdict));
-        if results.interrupted && verdict == Judgement::Pass {
+        let systems: Vec<_> = ids.into_iter().map(|id| SystemReport::of(&of(id), plan)).collect();
+        if (results.interrupted || !results.left_out.is_empty()) && verdict == Judgement::Pass {
             verdict = Judgement::Unknown;
         }
         Self {
@@ -302,7 +320,8 @@ impl Report {
             measure: experiment.measure,
             timeouts: experiment.timeouts,
             limits: experiment.limits.clone(),
-            systems: ids.into_iter().map(|id| SystemReport::of(&of(id), plan)).collect(),
+            differences: differences::between(&systems),
+            systems,
             offending: offending.collect(),
             events: telling.map(|cycle| cycle.events.clone()).unwrap_or_default(),
             not_shown: not_shown(experiment, results),
@@ -358,6 +377,8 @@ impl Run {
             false_failovers: cycle.false_failovers,
             cost: cycle.cost,
             command: (cycle.verdict != Judgement::Pass).then(command),
+            group: cycle.group,
+            anomalies: cycle.anomalies.clone(),
         }
     }
 }
@@ -368,6 +389,7 @@ impl SystemReport {
         match measure {
             Measure::Writes => &self.write_gap_ms,
             Measure::Reads => &self.read_gap_ms,
+            Measure::Group => &self.group_gap_ms,
             Measure::Admin => &self.admin_gap_ms,
         }
     }
@@ -379,7 +401,7 @@ impl SystemReport {
         let counted: Vec<&Cycle> = counted.collect();
         let gaps = |of: fn(&Gaps) -> f64| counted.iter().map(|cycle| of(&cycle.gaps)).collect();
         let mut by_gap = counted.clone();
-        by_gap.sort_by(|one, other| one.gaps.of(measure).total_cmp(&other.gaps.of(measure)));
+        by_gap.sort_by(|one, other| one.gap_ms(measure).total_cmp(&other.gap_ms(measure)));
         let median_repeat = by_gap.get((by_gap.len().max(1) - 1) / 2).copied();
         let first = cycles.first();
         let system =
@@ -403,6 +425,8 @@ impl SystemReport {
             unobserved: Unobserved::of_any(cycles.iter().map(|cycle| &cycle.unobserved)),
             setup: setup.cloned().unwrap_or_default(),
             session_ms: system.map(|system| system.session_ms()),
+            group_gap_ms: counted.iter().filter_map(|cycle| Some(cycle.group?.gap_ms)).collect(),
+            conditions: cycles.iter().find_map(|cycle| cycle.conditions.clone()),
         }
     }
 }
@@ -413,7 +437,7 @@ impl MedianRepeat {
             repeat: cycle.repeat,
             what: cycle.faults.first().map(|fault| fault.what.clone()).unwrap_or_default(),
             until_s: cycle.faults.iter().filter_map(|fault| fault.until_s).reduce(f64::max),
-            gap_ms: cycle.gaps.of(measure),
+            gap_ms: cycle.gap_ms(measure),
             before_ms: cycle.before_ms,
             phases_ms: cycle.phases_ms.clone(),
             timeline: cycle.timeline.clone(),
@@ -436,12 +460,13 @@ fn partitions(cycles: &[&Cycle]) -> Vec<PartitionReport> {
     ids.map(report).collect()
 }
 
-impl Gaps {
-    fn of(&self, measure: Measure) -> f64 {
+impl Cycle {
+    fn gap_ms(&self, measure: Measure) -> f64 {
         match measure {
-            Measure::Writes => self.write_ms,
-            Measure::Reads => self.read_ms,
-            Measure::Admin => self.admin_ms,
+            Measure::Writes => self.gaps.write_ms,
+            Measure::Reads => self.gaps.read_ms,
+            Measure::Group => self.group.map_or(0.0, |it| it.gap_ms),
+            Measure::Admin => self.gaps.admin_ms,
         }
     }
 }

@@ -55,7 +55,15 @@ fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
         (name, value.map(|it| super::charts::number(it, 2)))
     });
     let words = words.into_iter().map(|(name, it)| (name.to_owned(), it.map(str::to_owned)));
-    words.chain(numbers).chain([("reasons".to_owned(), Some(reasons))]).collect()
+    // New columns go last, so that the released ones keep their positions.
+    let later = [
+        ("group_gap_ms", run.group.map(|it| it.gap_ms)),
+        ("rebalances", run.group.map(|it| it.rebalances as f64)),
+        ("redelivered", run.group.map(|it| it.redelivered as f64)),
+    ];
+    let later =
+        later.map(|(name, value)| (name.to_owned(), value.map(|it| super::charts::number(it, 2))));
+    words.chain(numbers).chain([("reasons".to_owned(), Some(reasons))]).chain(later).collect()
 }
 
 /// Empty if no repeat was run.
@@ -88,7 +96,8 @@ fn test_suite(part: &Part<'_>) -> Markup {
         Some((setting, value)) => format!("{} {setting}={value}", part.name),
         None => part.name.to_owned(),
     };
-    let incomplete = report.interrupted || report.runs.is_empty();
+    let incomplete = report.interrupted
+        || (report.verdict == Judgement::Unknown && report.count(Judgement::Unknown) == 0);
     let errors = report.count(Judgement::Unknown) + usize::from(incomplete);
     let tests = report.runs.len() + report.left_out.len() + usize::from(incomplete);
     html! {

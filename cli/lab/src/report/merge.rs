@@ -48,6 +48,8 @@ impl Report {
         merged.not_shown.extend(other.not_shown);
         merged.settings.extend(other.settings);
         merged.commands.extend(other.commands);
+        merged.left_out.extend(other.left_out);
+        merged.differences = super::differences::between(&merged.systems);
         merged
     }
 }

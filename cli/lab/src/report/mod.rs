@@ -6,6 +6,7 @@ mod campaigns;
 mod charts;
 mod comparison;
 mod data;
+mod differences;
 mod export;
 mod figures;
 mod merge;
@@ -27,6 +28,7 @@ use export::Part;
 
 pub use campaigns::{Campaign, campaigns_table};
 pub use data::{NotShown, Report, Run, SystemReport, median, together, worst};
+pub use differences::Difference;
 pub use suite::Suite;
 pub use sweep::{Point, SweepReport};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use client::words::plural;
 
 use super::data::{NotShown, Report};
-use crate::experiment::{Act, Experiment};
+use crate::experiment::{Act, Experiment, Profile};
 use crate::run::Results;
 
 impl NotShown {
@@ -26,6 +26,11 @@ pub(super) fn not_shown(experiment: &Experiment, results: &Results) -> Vec<NotSh
     }
     if results.interrupted {
         add("Remaining repeats", "The run was interrupted".into());
+    }
+    if experiment.load.profile == Profile::Tuned {
+        let why = "The clients were tuned to notice a failure quickly. With librdkafka's defaults, \
+                   they wait up to 60 s for a broker that hangs. Use --set load.profile=default";
+        add("Clients with default settings", why.into());
     }
     let acts: Vec<Act> = experiment.faults.iter().map(|fault| fault.act).collect();
     if acts.contains(&Act::Kill) {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::experiment::{Experiment, Sweep};
 use crate::run::cycle::Cycle;
-use crate::run::{Host, Invocation, RunOptions, Setup};
+use crate::run::{Conditions, Host, Invocation, RunOptions, Setup};
 use history::Judgement;
 
 const MARKUP: &str = "=Kafka <img src=x onerror=alert(1)> </script><!-- \"&\u{1b}";
@@ -48,14 +48,16 @@ fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut Cycle)) 
         repeats: vec![1],
         folder,
         limits_only_janus: false,
+        runs_partially: true,
         invocation,
     };
+    let left_out = (cycle.verdict != Judgement::Pass).then(|| (MARKUP.into(), MARKUP.into()));
     let results = Results {
         began: jiff::ZonedDateTime::now(),
         took: Default::default(),
         host: Host::default(),
         cycles: vec![cycle],
-        left_out: vec![(MARKUP.into(), MARKUP.into())],
+        left_out: left_out.into_iter().collect(),
         interrupted: false,
     };
     write(&plan, &results).unwrap()
@@ -158,4 +160,20 @@ fn a_sweep_plots_no_inconclusive_repeat_and_does_not_pass_with_a_value_missing()
     };
     assert_eq!(of(&reports).plots[0].series[0].medians, [Some(40.0), None]);
     assert_eq!(of(&reports[..1]).verdict, Judgement::Unknown);
+}
+
+#[test]
+fn a_comparison_lists_the_conditions_that_differ() {
+    let directory = tempfile::tempdir().unwrap();
+    let [one, other] = ["killed", "paused"].map(|fault| {
+        let run = directory.path().join(fault);
+        let conditions = Conditions { faults: vec![fault.into()], ..Conditions::default() };
+        report_of(&run, &stored_cycle("pass", true), |it| it.conditions = Some(conditions));
+        run
+    });
+    let page = directory.path().join("both.html");
+    assert_eq!(compare(&one, &one, &page).unwrap().differences, []);
+    let expected = json!([{ "condition": "Faults", "values": ["killed", "paused"] }]);
+    assert_eq!(json!(compare(&one, &other, &page).unwrap().differences), expected);
+    assert!(file(directory.path(), "both.html").contains("ran under different conditions"));
 }

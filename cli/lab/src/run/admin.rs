@@ -36,6 +36,8 @@ pub(super) struct Answers {
     pub silence: Option<Silence>,
     /// The number of acknowledged changes that the cluster lost. `None` if it could not be checked.
     pub changes_lost: Option<u64>,
+    /// The value that was found at the end, and the last acknowledged one.
+    pub evidence: String,
 }
 
 /// One attempt to set the key.
@@ -94,12 +96,14 @@ impl Requests {
         // Copied, because a request that is being cancelled may still record its result.
         let writes = lock(&self.writes).clone();
         let mut changes_lost = None;
+        let mut found_value = 0;
         // The last change may take a moment to reach a broker. If no broker responds, the cluster is unhealthy, which
         // is reported separately.
         let found = async {
             loop {
                 if let Ok(now) = value(&self.bootstrap, &self.topic).await {
                     changes_lost = lost(&writes, now);
+                    found_value = now.unwrap_or(0);
                     if changes_lost.unwrap_or(0) == 0 {
                         return;
                     }
@@ -108,7 +112,9 @@ impl Requests {
             }
         };
         tokio::time::timeout(TIMEOUT, found).await.ok();
-        Answers { silence, changes_lost }
+        let last = writes.iter().rfind(|it| it.accepted_us.is_some()).map_or(0, |it| it.value);
+        let evidence = format!("{KEY} is {found_value} after {last} was acknowledged");
+        Answers { silence, changes_lost, evidence }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Confirms over the network that a kill, a shutdown or a pause took effect.
 //!
 //! A successful command proves nothing: it may have hit a wrapper script or another container. So
-//! the target must stop responding, and the other brokers of a described cluster must not. Whether a
+//! the target must be silent until the fault ends, and the other brokers of a described cluster must not. Whether a
 //! connection survives the fault tells a pause from an exit.
 
 use std::collections::BTreeMap;
@@ -31,6 +31,13 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than any fault, so that a probe ends only with a response or a failed connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a server is probed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Until {
+    Silent,
+    FaultEnds,
+}
 
 /// Where the servers of a cluster listen.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +92,10 @@ impl Endpoints {
 
     /// Starts to probe servers that were just signalled.
     pub(super) fn watch(&self, servers: &[ServerId]) -> Watch {
+        self.probe(servers, Until::FaultEnds)
+    }
+
+    fn probe(&self, servers: &[ServerId], until: Until) -> Watch {
         let (over, _) = watch::channel(false);
         let mut probes = JoinSet::new();
         for &server in servers {
@@ -94,8 +105,12 @@ impl Endpoints {
                 let Some(address) = address else {
                     return Some(format!("the address of {server} is unknown"));
                 };
-                let stopped = stops_responding(server, &address, own, over).await;
-                (!stopped).then(|| format!("{server} still responded at {address}"))
+                if !stops_responding(server, &address, own, over.clone()).await {
+                    return Some(format!("{server} still responded at {address}"));
+                }
+                let is_back =
+                    until == Until::FaultEnds && responds_again(server, &address, over).await;
+                is_back.then(|| format!("{server} responded again before the end of the fault"))
             });
         }
         Watch { over, probes }
@@ -103,7 +118,7 @@ impl Endpoints {
 
     /// Waits for a server to exit. Returns why that was not confirmed.
     pub(super) async fn exit_of(&self, server: ServerId) -> Option<String> {
-        let mut watch = self.watch(&[server]);
+        let mut watch = self.probe(&[server], Until::Silent);
         match timeout(EXIT_TIMEOUT, watch.result()).await {
             Ok(result) => result,
             Err(_) => watch.end().await,
@@ -201,6 +216,24 @@ async fn stops_responding(
     }
 }
 
+/// Whether a server responds before the fault is `over`, for example because a supervisor has restarted it.
+async fn responds_again(
+    server: ServerId,
+    address: &Bootstrap,
+    mut over: watch::Receiver<bool>,
+) -> bool {
+    let response = async {
+        while !responds(server, address).await {
+            sleep(PROBE_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = over.wait_for(|over| *over) => false,
+        () = response => true,
+    }
+}
+
 async fn responds_in_time(server: ServerId, address: &Bootstrap) -> bool {
     timeout(RESPONSE_TIMEOUT, responds(server, address)).await.unwrap_or(false)
 }
@@ -238,5 +271,17 @@ mod tests {
         assert_eq!(endpoints.watch(&servers[1..]).end().await, None);
         assert_eq!(endpoints.unresponsive_except(&servers[1..]).await, None);
         assert_eq!(endpoints.unresponsive_except(&servers[..2]).await, Some(servers[2]));
+    }
+
+    #[tokio::test]
+    async fn a_server_that_returns_early_does_not_confirm_a_fault() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = ServerId::controller(1);
+        let addresses =
+            [(server, Bootstrap::plaintext(listener.local_addr().unwrap().to_string()))].into();
+        let mut watch = Endpoints { addresses, own_processes: true }.watch(&[server]);
+        let _ignored = listener.accept().await.unwrap();
+        drop(listener.accept().await.unwrap());
+        assert!(watch.result().await.unwrap().contains("responded again"));
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cluster::ServerId;
 use serde::{Deserialize, Serialize};
 
+use super::conditions::Conditions;
 use super::setup::Setup;
 use history::Judgement;
 
@@ -71,6 +72,37 @@ pub struct Cycle {
     /// How often a broker that had not failed lost its leadership.
     #[serde(default)]
     pub false_failovers: Option<u64>,
+    /// What the consumer group observed. `null` without a group.
+    #[serde(default)]
+    pub group: Option<Group>,
+    /// Each kind of anomaly that was found, with its evidence.
+    #[serde(default)]
+    pub anomalies: Vec<Anomaly>,
+    /// The effective conditions. Earlier releases did not record them.
+    #[serde(default)]
+    pub conditions: Option<Conditions>,
+}
+
+/// The consumer group during a repeat.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Group {
+    /// The longest time in which no member received a new record of a partition.
+    pub gap_ms: f64,
+    /// Rebalances after the warm-up.
+    pub rebalances: u64,
+    /// Records that the group received more than once.
+    pub redelivered: u64,
+}
+
+/// One kind of anomaly in a repeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Anomaly {
+    /// The name of the check, such as `duplicated`.
+    pub kind: String,
+    /// How often it occurred.
+    pub count: u64,
+    /// The first occurrences.
+    pub examples: Vec<String>,
 }
 
 impl Cycle {

@@ -2,7 +2,31 @@
 
 use cluster::ServerId;
 
-use crate::experiment::{Act, Disk, Fault, FaultTarget, Way};
+use crate::experiment::{Act, Disk, Fault, FaultTarget, Lasting, Way};
+
+/// A fault as the experiment defines it: `at 1 s for 2 s: killed the leader of partition 0`.
+pub(super) fn define(fault: &Fault, session_ms: u32) -> String {
+    let seconds = |value: f64| (value * 1000.0).round() / 1000.0;
+    let mut text = format!("at {}", fault.at_s);
+    if fault.spread_s > 0.0 {
+        text += &format!(" to {}", seconds(fault.at_s + fault.spread_s));
+    }
+    if fault.lasts != Lasting::Once {
+        text += &format!(" s for {}", seconds(fault.lasts.seconds(session_ms)));
+    }
+    let strength = match fault.act {
+        Act::Delay { delay_ms, jitter_ms: 0 } | Act::Disk(Disk::Slow { delay_ms }) => {
+            format!(" by {delay_ms} ms")
+        }
+        Act::Delay { delay_ms, jitter_ms } => {
+            format!(" by {delay_ms} ms with {jitter_ms} ms of jitter")
+        }
+        Act::Throttle { kb_per_s } => format!(" to {kb_per_s} kB/s"),
+        _ => String::new(),
+    };
+    let transient = if fault.transient { " (transient)" } else { "" };
+    format!("{text} s: {}{strength}{transient}", describe(fault, &[]))
+}
 
 /// `killed broker 2 (the leader of partition 0)`
 pub(super) fn describe(fault: &Fault, servers: &[ServerId]) -> String {
@@ -44,7 +68,7 @@ pub(super) fn describe(fault: &Fault, servers: &[ServerId]) -> String {
         [FaultTarget::Broker(_)] if !servers.is_empty() => {
             format!("{verb} {}{from}", names(servers))
         }
-        [FaultTarget::Command] => format!("{verb} {}", FaultTarget::Command),
+        whom if servers.is_empty() => format!("{verb} {}{from}", roles(whom)),
         whom => format!("{verb} {} ({}){from}", names(servers), roles(whom)),
     };
     match fault.during {

@@ -110,6 +110,11 @@ impl Folder {
         Ok(folder)
     }
 
+    /// The timeouts with which the run in a directory began, if there is one.
+    pub fn saved_timeouts(path: &Path) -> Option<Timeouts> {
+        read_json::<RunOptions>(&path.join("run.json")).ok().map(|it| it.timeouts)
+    }
+
     /// Opens the directory of an earlier run for reading.
     pub(crate) fn existing(path: &Path) -> Self {
         Self { path: path.to_owned() }

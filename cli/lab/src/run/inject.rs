@@ -4,12 +4,12 @@
 //! run in the background, so that other faults can overlap with them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use client::words::plural;
-use cluster::{BadDisk, LinkFaults, ServerId};
+use cluster::{BadDisk, LinkFaults, Role, ServerId};
 use futures::future::try_join_all;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -17,19 +17,22 @@ use rand::seq::index;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+use super::active_faults::{ActiveFaults, Process};
 use super::confirm::{Connections, Endpoints, Watch};
 use super::describe::{describe, names};
 use super::switch::Switch;
 use super::targets::Targets;
 use crate::disk;
-use crate::experiment::{Act, Disk, Experiment, Fault, FaultTarget, Lasting, Way};
-use crate::publisher::RunClock;
+use crate::experiment::{Act, Experiment, Fault, FaultTarget, Lasting, Way};
+use crate::publisher::{RunClock, lock};
 use crate::system::{Signal, System, first_signal};
 
 /// How long the cluster may take to become healthy after a server restarts.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a mode switch may take, even if servers fail during it.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to look for partition leaders while another fault may keep the brokers from responding.
+const LEADERS_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -40,6 +43,8 @@ pub(super) struct Injected {
     pub servers: Vec<ServerId>,
     pub at_us: u64,
     pub until_us: Option<u64>,
+    /// The servers that no other fault affected when this one ended.
+    pub restored: Vec<ServerId>,
     /// Partitions that the servers led at that moment.
     pub led: BTreeSet<i32>,
     pub without_effect: Option<String>,
@@ -92,6 +97,10 @@ pub(super) struct Injector<'a> {
     /// The active network faults.
     pub disturbances: Vec<Disturbance>,
     pub endpoints: Endpoints,
+    /// Shared with the faults that run in the background.
+    pub active: Arc<Mutex<ActiveFaults>>,
+    /// The faults, by number, during which a server accessed its faulty disk.
+    pub disk_accesses: BTreeSet<(usize, ServerId)>,
 }
 
 impl Injector<'_> {
@@ -126,7 +135,7 @@ impl Injector<'_> {
             match step {
                 Step::Break(index) => {
                     let fault = &self.experiment.faults[index];
-                    let (injected, opened) = self.inject(fault, &mut notify).await?;
+                    let (injected, opened) = self.inject(fault, done.len(), &mut notify).await?;
                     connections.insert(done.len(), opened);
                     if first_signal(fault.act).is_some() {
                         watches.insert(done.len(), self.endpoints.watch(&injected.servers));
@@ -139,13 +148,14 @@ impl Injector<'_> {
                             let (system, clock) = (self.system.clone(), self.clock);
                             let (servers, number) = (injected.servers.clone(), done.len());
                             let (act, endpoints) = (fault.act, self.endpoints.clone());
+                            let active = self.active.clone();
                             let (kill, killed) = oneshot::channel();
                             if let (Act::Switch, Some(switch)) = (act, &mut self.switch) {
                                 switch.kill_command = Some(kill);
                             }
                             beside.spawn(async move {
                                 let what = tokio::select! {
-                                    what = go_through(system.as_ref(), act, &servers, &endpoints) => what,
+                                    what = go_through(system.as_ref(), act, &servers, &endpoints, &active) => what,
                                     Ok(()) = killed => Ok(("the switch command was killed".into(), None)),
                                 };
                                 (number, clock.now_us(), what)
@@ -170,13 +180,14 @@ impl Injector<'_> {
                     // Skip the connection check if a later fault may have killed the paused broker.
                     let opened = connections.remove(&injected);
                     let opened = opened.filter(|_| !is_pause || !is_hit_again(&done[injected..]));
-                    let injected = &mut done[injected];
-                    self.restore(fault, injected).await?;
+                    let (number, injected) = (injected, &mut done[injected]);
+                    self.restore(fault, number, injected).await?;
+                    let opened = opened.filter(|_| injected.restored == injected.servers);
                     injected.until_us = Some(self.clock.now_us());
                     let other_kind = opened.unwrap_or_default().check(is_pause).await;
                     injected.without_effect = injected.without_effect.take().or(other_kind);
-                    if !injected.servers.is_empty() {
-                        notify(Notice::Ended(&format!("{} restored", names(&injected.servers))));
+                    if !injected.restored.is_empty() {
+                        notify(Notice::Ended(&format!("{} restored", names(&injected.restored))));
                     }
                 }
             }
@@ -200,12 +211,15 @@ impl Injector<'_> {
     async fn inject(
         &mut self,
         fault: &Fault,
+        number: usize,
         notify: &mut impl FnMut(Notice<'_>),
     ) -> Result<(Injected, Connections)> {
         let targets = Targets { system: self.system, topic: self.topic };
         let meant = targets.all(&fault.whom, &mut self.random).await?;
         let running = targets.running()?;
-        let servers: Vec<ServerId> = meant.intersection(&running).copied().collect();
+        // A server that another fault keeps down is a target too, because that fault may end first.
+        let is_target = |id: &ServerId| running.contains(id) || self.process(*id) == Process::Down;
+        let servers: Vec<ServerId> = meant.iter().copied().filter(is_target).collect();
         let from = targets.all(&fault.from, &mut self.random).await?;
         self.endpoints.add(self.system.as_ref(), &servers);
         let mut disturbance = Disturbance::default();
@@ -221,7 +235,15 @@ impl Injector<'_> {
         if fault.act.is_of_the_network() && disturbance.ways.is_empty() {
             idle.get_or_insert_with(|| "the fault matched no link between servers".into());
         }
-        let (led, mut servers) = (targets.led_by(&servers).await?, servers);
+        let is_alone = lock(&self.active).is_empty();
+        let led = match is_alone {
+            true => targets.led_by(&servers).await?,
+            false => {
+                let led = tokio::time::timeout(LEADERS_TIMEOUT, targets.led_by(&servers)).await;
+                led.ok().and_then(Result::ok).unwrap_or_default()
+            }
+        };
+        let mut servers = servers;
         if fault.act == Act::Switch {
             let active = targets.all(&[FaultTarget::ActiveController], &mut self.random).await?;
             let old = active.first().context("no controller is active")?;
@@ -238,6 +260,7 @@ impl Injector<'_> {
             led,
             at_us: 0,
             until_us: None,
+            restored: servers.clone(),
             without_effect: idle,
             bystander: None,
             transient: fault.transient,
@@ -247,12 +270,19 @@ impl Injector<'_> {
             disturbance,
             servers,
         };
-        let signalled = first_signal(fault.act).map(|_| &*injected.servers).unwrap_or_default();
-        let connections = self.endpoints.connect(signalled).await;
+        let mut signalled = injected.servers.clone();
+        signalled.retain(|id| self.process(*id) < Process::under(fault.act));
+        let mut responsive = signalled.clone();
+        responsive.retain(|id| self.process(*id) == Process::Running);
+        let connections = self.endpoints.connect(&responsive).await;
+        self.note_disk_accesses(&injected.servers);
+        if !injected.gradual {
+            lock(&self.active).begin(number, fault.act, &injected.servers);
+        }
         notify(Notice::Begins { what: &injected.what, transient: fault.transient });
         injected.at_us = self.clock.now_us();
         if let Some(signal) = first_signal(fault.act) {
-            self.send(&injected.servers, signal).await?;
+            self.send(&signalled, signal).await?;
         }
         if let (true, Some(switch)) = (fault.whom.contains(&FaultTarget::Command), &mut self.switch)
         {
@@ -265,7 +295,7 @@ impl Injector<'_> {
                 self.disturbances.push(injected.disturbance.clone());
                 self.change_link_faults(&injected.disturbance.ways);
             }
-            Act::Disk(trouble) => self.set_disks(&injected.servers, Some(trouble))?,
+            Act::Disk(_) => self.set_disks(&injected.servers)?,
             Act::Unplug | Act::Flip => self.damage(fault, &mut injected)?,
             _ => {}
         }
@@ -282,18 +312,33 @@ impl Injector<'_> {
         injected.bystander = bystander;
     }
 
-    async fn restore(&mut self, fault: &Fault, injected: &mut Injected) -> Result<()> {
+    /// Ends a fault, and leaves its servers in the state that the remaining faults require.
+    async fn restore(
+        &mut self,
+        fault: &Fault,
+        number: usize,
+        injected: &mut Injected,
+    ) -> Result<()> {
+        self.note_disk_accesses(&injected.servers);
+        lock(&self.active).end(number);
+        injected.restored.retain(|id| lock(&self.active).on(*id).next().is_none());
         match fault.act {
             Act::Kill | Act::Stop | Act::Unplug | Act::Flip => {
                 self.start(&injected.servers).await?
             }
-            Act::Pause => self.send(&injected.servers, Signal::Resume).await?,
+            Act::Pause => {
+                let mut resumed = injected.servers.clone();
+                resumed.retain(|id| self.process(*id) == Process::Running);
+                self.send(&resumed, Signal::Resume).await?;
+            }
             Act::Disk(_) => {
-                self.set_disks(&injected.servers, None)?;
-                let mut disks = injected.servers.iter().filter_map(|id| self.system.bad_disk(*id));
-                if !disks.any(|it| disk::was_noticed(&it)) {
-                    injected.without_effect =
-                        Some("nothing was written to the affected disk".into());
+                self.set_disks(&injected.servers)?;
+                let mut idle = injected.servers.clone();
+                idle.retain(|id| !self.disk_accesses.contains(&(number, *id)));
+                // Only brokers are certain to write under the workload.
+                if idle == injected.servers || idle.iter().any(|id| id.role == Role::Broker) {
+                    let why = format!("nothing was written to the disk of {}", names(&idle));
+                    injected.without_effect.get_or_insert(why);
                 }
                 // A server may exit when its disk fails.
                 self.start(&injected.servers).await?;
@@ -320,10 +365,20 @@ impl Injector<'_> {
         try_join_all(signals).await.map(drop)
     }
 
-    /// Starts servers in dependency order: ensemble, controllers, brokers.
+    fn process(&self, server: ServerId) -> Process {
+        lock(&self.active).process(server)
+    }
+
+    /// Starts the servers that no fault keeps down, in dependency order: ensemble, controllers, brokers.
     async fn start(&self, servers: &[ServerId]) -> Result<()> {
-        for server in servers {
-            self.system.start(*server).await?;
+        for &server in servers {
+            let state = self.process(server);
+            if state != Process::Down {
+                self.system.start(server).await?;
+            }
+            if state == Process::Paused {
+                self.send(&[server], Signal::Pause).await?;
+            }
         }
         Ok(())
     }
@@ -334,8 +389,20 @@ impl Injector<'_> {
             .with_context(|| format!("cannot inject disk faults into {server}"))
     }
 
-    fn set_disks(&self, servers: &[ServerId], trouble: Option<Disk>) -> Result<()> {
-        servers.iter().try_for_each(|server| Ok(disk::set(&self.disk(*server)?, trouble)?))
+    fn set_disks(&self, servers: &[ServerId]) -> Result<()> {
+        servers
+            .iter()
+            .try_for_each(|id| Ok(disk::set(&self.disk(*id)?, lock(&self.active).disk(*id))?))
+    }
+
+    /// Call this before the faults of these servers change, which resets the evidence.
+    fn note_disk_accesses(&mut self, servers: &[ServerId]) {
+        for &server in servers {
+            if self.system.bad_disk(server).is_some_and(|it| disk::was_noticed(&it)) {
+                self.disk_accesses
+                    .extend(lock(&self.active).on(server).map(|(number, _)| (number, server)));
+            }
+        }
     }
 
     /// Simulates a power failure or a bit flip in the files of stopped servers.
@@ -437,7 +504,14 @@ async fn go_through(
     act: Act,
     servers: &[ServerId],
     endpoints: &Endpoints,
+    active: &Mutex<ActiveFaults>,
 ) -> Result<Completed> {
+    // Stopping or starting a server would cut short a fault that keeps it paused or down.
+    let released = |server: ServerId| async move {
+        while lock(active).process(server) != Process::Running {
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
     let mut unconfirmed = None;
     match act {
         Act::Switch => {
@@ -446,6 +520,7 @@ async fn go_through(
         }
         Act::Replace => {
             for server in servers {
+                released(*server).await;
                 system.replace(*server).await?;
                 unconfirmed = unconfirmed.or(endpoints.exit_of(*server).await);
             }
@@ -456,9 +531,11 @@ async fn go_through(
     // Restart one server at a time, while all others are healthy. Brokers go first, so that the controllers do not lose
     // track of a live broker.
     for server in servers.iter().rev() {
+        released(*server).await;
         let connections = endpoints.connect(&[*server]).await;
         send(system, *server, Signal::Stop).await?;
         unconfirmed = unconfirmed.or(endpoints.exit_of(*server).await);
+        released(*server).await;
         system.start(*server).await?;
         unconfirmed = unconfirmed.or(connections.check(false).await);
         wait_until_healthy(system, RESTART_TIMEOUT).await?;

@@ -40,6 +40,8 @@ pub(super) struct Said {
     pub leaders: BTreeMap<(i32, i32), (i32, u64)>,
     /// The partitions and leader epochs for which two different leaders were reported.
     pub two_leaders: BTreeSet<(i32, i32)>,
+    /// A description of the first of those.
+    pub first_conflict: Option<String>,
     /// The preferred leader of each partition.
     preferred: BTreeMap<i32, i32>,
     /// The highest committed offset of each partition.
@@ -55,6 +57,9 @@ impl Said {
         let (known, _) = *self.leaders.entry((partition, epoch)).or_insert((leader, at_us));
         if known != leader {
             self.two_leaders.insert((partition, epoch));
+            self.first_conflict.get_or_insert_with(|| {
+                format!("brokers {known} and {leader} led partition {partition} in epoch {epoch}")
+            });
         }
     }
 

@@ -10,7 +10,9 @@
 //! Read `cycle` (the result of a repeat), then `repeat`, `inject`, `measures`. All repeats with one
 //! system share a cluster. If a repeat does not pass, the next one gets a new cluster.
 
+mod active_faults;
 mod admin;
+mod conditions;
 mod confirm;
 mod cost;
 pub mod cycle;
@@ -45,6 +47,8 @@ use folder::Marks;
 use repeat::Repeat;
 use topics::Topics;
 
+pub use conditions::Conditions;
+pub(crate) use conditions::shown_value;
 pub use folder::{Folder, RunOptions, read_history};
 pub(crate) use folder::{read_experiment, read_json, write_json};
 pub use host::Host;
@@ -63,6 +67,8 @@ pub struct Plan {
     pub folder: Folder,
     /// Whether other systems are only measured, for comparison with Janus.
     pub limits_only_janus: bool,
+    /// Whether the other systems still run if one does not support the experiment. The verdict is unknown either way.
+    pub runs_partially: bool,
     /// The command that reproduces it.
     pub invocation: Invocation,
 }
@@ -168,8 +174,16 @@ pub async fn run(
 }
 
 async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results) -> Result<()> {
+    let mut supported = Vec::new();
+    for system in &plan.systems {
+        match cannot(system.as_ref(), &plan.experiment) {
+            Some(reason) => results.left_out.push((system.name(), reason)),
+            None => supported.push(system.clone()),
+        }
+    }
+    let is_rejected = !results.left_out.is_empty() && !plan.runs_partially;
     let (modes, others): (Vec<_>, Vec<_>) =
-        plan.systems.iter().cloned().partition(|system| system.mode().is_some());
+        supported.into_iter().partition(|system| system.mode().is_some());
     let groups = [modes].into_iter().chain(others.into_iter().map(|system| vec![system]));
     for mut systems in groups {
         let (mut running, mut failed_to_start) = (BTreeSet::new(), BTreeSet::new());
@@ -183,7 +197,7 @@ async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results
                     results.cycles.push(done);
                     continue;
                 }
-                if failed_to_start.contains(&system.id()) {
+                if is_rejected || failed_to_start.contains(&system.id()) {
                     continue;
                 }
                 if running.insert(system.id()) {
@@ -202,12 +216,6 @@ async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results
                             continue;
                         }
                     }
-                }
-                if let Some(reason) = cannot(system.as_ref(), &plan.experiment) {
-                    if !results.left_out.iter().any(|(name, _)| *name == system.name()) {
-                        results.left_out.push((system.name(), reason));
-                    }
-                    continue;
                 }
                 let cycle = one(plan, system, *repeat, topics, told).await?;
                 if cycle.verdict != Judgement::Pass {

@@ -1,8 +1,10 @@
 //! The checker's self-test. One acknowledged record is removed from a copy of the history, and the checker must report
 //! that record and nothing else.
 
+use std::collections::{HashMap, HashSet};
+
 use super::cycle::{Judge, RecordPosition};
-use history::{Action, FinalRead, History, Missing, Outcome, Send, Verdict, check};
+use history::{Action, FinalRead, History, Key, Missing, Outcome, Send, Value, Verdict, check};
 
 /// Removes a record that was acknowledged and read, and compares both verdicts.
 pub(super) fn prove(
@@ -11,14 +13,20 @@ pub(super) fn prove(
     final_read: FinalRead,
     chance: u64,
 ) -> Judge {
+    let log_starts = history.log_starts();
+    let retained = |send: &&Send| log_starts[send.key as usize] <= send.offset.unwrap_or(0);
     let present = |send: &&Send| {
         !verdict.missing.iter().any(|it| it.value == send.value && it.key == history.name(send.key))
     };
+    // Removing a record that is stored twice would also remove that finding.
+    let duplicates = duplicates(history, verdict);
     let acknowledged: Vec<&Send> = history
         .operations()
         .iter()
         .filter(|operation| operation.outcome == Outcome::Ok)
         .flat_map(|operation| operation.sends())
+        .filter(retained)
+        .filter(|send| !duplicates.contains(&(send.key, send.value)))
         .filter(present)
         .collect();
     if acknowledged.is_empty() {
@@ -38,10 +46,14 @@ pub(super) fn prove(
         judged.missing.iter().filter(|it| !verdict.missing.contains(it)).collect();
     let exactly = matches!(new.as_slice(), [one] if one.value == removed.value)
         && judged.lost.count == verdict.lost.count + 1;
-    // The checker also reports that consumers skipped the record. Any other new finding is a false positive.
+    // Any other new finding is a false positive. Without a final read, a loss cannot be told from a skip.
+    let expected: &[&str] = if final_read == FinalRead::Complete && verdict.skipped.count == 0 {
+        &["lost"]
+    } else {
+        &["lost", "skipped"]
+    };
     let others = |verdict: &Verdict| -> Vec<u64> {
-        let violations =
-            verdict.violations().filter(|(name, _)| !["lost", "skipped"].contains(name));
+        let violations = verdict.violations().filter(|(name, _)| !expected.contains(name));
         violations.map(|(_, finding)| finding.count).collect()
     };
     let place = |key: &str, offset| RecordPosition { partition: partition_of(key), offset };
@@ -50,6 +62,21 @@ pub(super) fn prove(
         reported: new.iter().map(|missing| place(&missing.key, missing.offset)).collect(),
         noticed: exactly && others(&judged) == others(verdict),
     }
+}
+
+/// The values that were read at more than one offset.
+fn duplicates(history: &History, verdict: &Verdict) -> HashSet<(Key, Value)> {
+    if verdict.duplicated.count == 0 {
+        return HashSet::new();
+    }
+    let mut offsets = HashMap::new();
+    let polls = history.operations().iter().flat_map(|it| it.polls());
+    let records = polls
+        .flat_map(|poll| poll.records.iter().map(|(offset, value)| ((poll.key, *value), *offset)));
+    records
+        .filter(|(record, offset)| offsets.entry(*record).or_insert(*offset) != offset)
+        .map(|(record, _)| record)
+        .collect()
 }
 
 /// Parses the partition index from a name such as `orders-7`.

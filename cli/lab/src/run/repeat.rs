@@ -12,9 +12,12 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::admin::{Answers, Requests};
+use super::conditions::Conditions;
 use super::confirm::Endpoints;
 use super::cost::Meter;
-use super::cycle::{Broken, Checks, Cost, Cycle, Event, Gaps, Judge, Offending, Unobserved};
+use super::cycle::{
+    Anomaly, Broken, Checks, Cost, Cycle, Event, Gaps, Group, Judge, Offending, Unobserved,
+};
 use super::inject::{Injected, Injector, Notice, wait_until_healthy};
 use super::measures::Progress;
 use super::metadata_watcher::{Hit, MetadataWatcher, Said};
@@ -23,9 +26,9 @@ use super::topics::{self, Topics};
 use super::verdict::Weighing;
 use super::{measures, proof, replicas};
 use crate::client::prompt_settings;
-use crate::experiment::{Experiment, Limits, Measure};
+use crate::experiment::{Experiment, Limits, Measure, Profile};
 use crate::gap::Silence;
-use crate::load::{Load, LoadOptions, LoadReport};
+use crate::load::{Load, LoadOptions, LoadReport, Retention, settings};
 use crate::publisher::lock;
 use crate::system::{Milestone, System};
 use history::{FinalRead, History, Judgement};
@@ -43,6 +46,8 @@ const FLOWING_MS: u64 = 100;
 /// The additional time after a fault that reports cover.
 const AFTERWARDS: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(10);
+/// The examples that are kept of each kind of anomaly.
+const EXAMPLES_MAX: usize = 5;
 
 /// One repeat of an experiment on one system.
 pub(super) struct Repeat<'a> {
@@ -71,6 +76,7 @@ struct Evidence {
     /// Descriptions of where replicas diverge.
     replicas_differ: Vec<String>,
     setup: Setup,
+    conditions: Conditions,
     /// The outage of each partition, in the gap that the experiment measures.
     outages: Vec<Option<Silence>>,
     unobserved: Unobserved,
@@ -115,13 +121,27 @@ impl Repeat<'_> {
     async fn gather(&self, topic: &str, told: &(dyn Fn(&str) + Sync)) -> Result<Evidence> {
         let system = self.system.as_ref();
         let mode = self.mode();
-        let load = Load::start(self.load(topic)?).await?;
+        let options = self.load(topic)?;
+        let conditions = Conditions::of(system, self.experiment, &options);
+        let mut load = Load::start(options).await?;
+        told("waiting for the consumers");
+        load.wait_for_consumers().await?;
         let clock = load.clock();
-        let keys: Vec<&str> = self.experiment.load.topic.0.keys().map(String::as_str).collect();
+        let keys: Vec<&str> = self
+            .experiment
+            .load
+            .topic
+            .0
+            .keys()
+            .map(String::as_str)
+            .chain(Retention::KEYS)
+            .collect();
         let setup = Setup::read(system, topic, &keys).await;
+        let retention = Retention::of(&setup.topic_config);
+        load.permit_deletion(retention);
         let endpoints = Endpoints::find(system).await?;
         let bootstrap = system.bootstrap()?;
-        let group = format!("{topic}-load");
+        let group = settings::group_id(topic);
         let admin = Requests::begin(bootstrap.clone(), topic.to_owned(), clock);
         let metadata_watcher = MetadataWatcher::begin(&bootstrap, topic, &group, clock);
         let meter = Meter::begin(self.system);
@@ -134,12 +154,15 @@ impl Repeat<'_> {
             number: self.number,
             switch: None,
             disturbances: Vec::new(),
+            active: Arc::default(),
+            disk_accesses: BTreeSet::new(),
             endpoints,
         };
-        let [writes, reads] = load.gaps();
+        let (writes, reads, group_reads) = load.gaps();
         let measured = match self.experiment.measure {
             Measure::Writes => writes,
             Measure::Reads => reads,
+            Measure::Group => group_reads.context("the workload has no consumer group")?,
             Measure::Admin => admin.gaps(),
         };
         let (mut marked, mut pending) = (false, 0);
@@ -171,7 +194,12 @@ impl Repeat<'_> {
         // Only a healthy cluster proves that the topic is gone; an unhealthy one may still recover it.
         let is_gone = complete.is_ok() && topics::is_gone(system, topic).await;
         let deadline = Instant::now() + FLOW_TIMEOUT;
-        let flows = || load.all_answered() && load.backlog_ms() < FLOWING_MS && admin.answered();
+        let flows = || {
+            load.all_answered()
+                && load.backlog_ms() < FLOWING_MS
+                && admin.answered()
+                && lock(&measured).all_answered()
+        };
         while !is_gone && !flows() && Instant::now() < deadline {
             tokio::time::sleep(PAUSE).await;
         }
@@ -195,7 +223,12 @@ impl Repeat<'_> {
         if is_gone {
             load.stopped.push(format!("the topic {topic} no longer exists"));
         }
-        let replicas_differ = if is_gone { None } else { self.compare_replicas(topic).await };
+        let range = match retention.may_delete(clock.now_us()) {
+            true => replicas::Range::Retained,
+            false => replicas::Range::Whole,
+        };
+        let replicas_differ =
+            if is_gone { None } else { self.compare_replicas(topic, range).await };
         if replicas_differ.is_none() && mode.is_some() {
             load.remarks.push("the replicas could not be compared".into());
         }
@@ -212,6 +245,7 @@ impl Repeat<'_> {
             cost,
             replicas_differ,
             setup,
+            conditions,
             outages,
             unobserved,
         })
@@ -219,6 +253,13 @@ impl Repeat<'_> {
 
     fn load(&self, topic: &str) -> Result<LoadOptions> {
         let load = &self.experiment.load;
+        let setting = |key: &str, value: &str| vec![(key.to_owned(), value.to_owned())];
+        let (client, producer, consumer) = match load.profile {
+            Profile::Tuned => (prompt_settings(self.system.session_ms()), Vec::new(), Vec::new()),
+            Profile::Default => {
+                (Vec::new(), setting("linger.ms", "5"), setting("auto.commit.interval.ms", "5000"))
+            }
+        };
         Ok(LoadOptions {
             partitions: load.partitions as i32,
             rate: load.rate * load.partitions,
@@ -229,15 +270,15 @@ impl Repeat<'_> {
                 .then(|| Duration::from_millis(load.transaction_ms.into())),
             replication_factor: load.replication_factor.map(|it| it as i32),
             topic_config: load.topic.pairs(),
-            producer: load.producer_properties(),
-            consumer: load.consumer_properties(),
-            client: prompt_settings(self.system.session_ms()),
+            producer: [producer, load.producer_properties()].concat(),
+            consumer: [consumer, load.consumer_properties()].concat(),
+            client,
             ..LoadOptions::new(&self.system.bootstrap()?, topic)
         })
     }
 
     /// The partitions whose replicas differ. `None` if they could not be compared.
-    async fn compare_replicas(&self, topic: &str) -> Option<Vec<String>> {
+    async fn compare_replicas(&self, topic: &str, range: replicas::Range) -> Option<Vec<String>> {
         let mut client = Client::connect(&self.system.bootstrap().ok()?).await.ok()?;
         let metadata = client.metadata(Some(&[topic.to_owned()])).await.ok()?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -252,9 +293,11 @@ impl Repeat<'_> {
             return None;
         }
         let topic = topic.to_owned();
-        tokio::task::spawn_blocking(move || replicas::different(&directories, &topic, &holders))
-            .await
-            .ok()
+        tokio::task::spawn_blocking(move || {
+            replicas::different(&directories, &topic, &holders, range)
+        })
+        .await
+        .ok()
     }
 
     fn weigh(&self, evidence: &Evidence) -> Result<Cycle> {
@@ -291,11 +334,17 @@ impl Repeat<'_> {
             false => FinalRead::Partial,
         };
         let judge = proof::prove(&load.history, verdict, final_read, self.seed);
+        let anomalies = anomalies(evidence, &checks);
+        let group = (!load.group_gaps.is_empty()).then(|| Group {
+            gap_ms: length(measures::longest(&load.group_gaps)),
+            rebalances: load.rebalances,
+            redelivered: load.redelivered,
+        });
         let (judgement, reasons) = Weighing {
             verdict,
-            checks: &checks,
-            first_regression: said.first_regression.as_deref(),
-            replicas_differ,
+            anomalies: &anomalies,
+            guarantee: self.experiment.load.guarantee,
+            group,
             gaps: &gaps,
             limits: &self.limits,
             faults,
@@ -350,8 +399,32 @@ impl Repeat<'_> {
             setup: evidence.setup.clone(),
             outage_ms: outage.map(|it| measures::ms(it.length_us())),
             false_failovers: said.false_failovers(&hits(faults)),
+            group,
+            anomalies,
+            conditions: Some(evidence.conditions.clone()),
         })
     }
+}
+
+/// The findings of all checkers.
+fn anomalies(evidence: &Evidence, checks: &Checks) -> Vec<Anomaly> {
+    let Evidence { load, said, admin, replicas_differ, .. } = evidence;
+    let of_records =
+        load.verdict.violations().map(|(kind, it)| (kind, it.count, it.examples.as_slice()));
+    let others = [
+        ("replicas_differ", checks.replicas_differ, replicas_differ.as_slice()),
+        ("committed_back", checks.committed_back, said.first_regression.as_slice()),
+        ("two_leaders", checks.two_leaders, said.first_conflict.as_slice()),
+        ("changes_lost", checks.changes_lost, std::slice::from_ref(&admin.evidence)),
+    ];
+    let found = of_records.chain(others).filter(|(_, count, _)| *count > 0);
+    found
+        .map(|(kind, count, examples)| Anomaly {
+            kind: kind.into(),
+            count,
+            examples: examples.iter().take(EXAMPLES_MAX).cloned().collect(),
+        })
+        .collect()
 }
 
 /// The moment from which the phases of an outage count: that of the fault nearest to its start.
@@ -423,7 +496,7 @@ fn events(faults: &[Injected], said: &Said, seconds: &impl Fn(u64) -> f64) -> Ve
     let mut events: Vec<Event> = Vec::new();
     for fault in faults {
         events.push(event(fault.at_us, fault.what.clone()));
-        let names: Vec<String> = fault.servers.iter().map(ServerId::to_string).collect();
+        let names: Vec<String> = fault.restored.iter().map(ServerId::to_string).collect();
         let back_us = fault.until_us.filter(|_| !names.is_empty());
         events.extend(back_us.map(|at_us| event(at_us, format!("{} restored", names.join(", ")))));
     }
@@ -477,5 +550,8 @@ pub(super) fn without_result(repeat: &Repeat<'_>, error: &anyhow::Error) -> Cycl
         setup: Setup::default(),
         outage_ms: None,
         false_failovers: None,
+        group: None,
+        anomalies: Vec::new(),
+        conditions: None,
     }
 }

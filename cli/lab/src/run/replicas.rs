@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -14,17 +14,33 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The size of a batch's base offset and length fields. The batch length excludes both.
 const BATCH_PREFIX_BYTES: usize = 12;
 
+/// The part of the logs that must be equal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Range {
+    Whole,
+    /// From the highest log start offset, because each replica applies retention on its own.
+    Retained,
+}
+
 /// The partitions whose replicas differ, and where they diverge. `directories` has each broker's log directory.
 pub(super) fn different(
     directories: &BTreeMap<i32, PathBuf>,
     topic: &str,
     replicas: &BTreeMap<i32, Vec<i32>>,
+    range: Range,
 ) -> Vec<String> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
+    let start = |folder: &str| {
+        let starts = directories.values().filter_map(|it| start_offset(&it.join(folder)));
+        starts.max().filter(|_| range == Range::Retained)
+    };
     let differs = |partition: i32, brokers: &[i32]| {
         let folder = format!("{topic}-{partition}");
+        let from = start(&folder);
         let mut digests = brokers.iter().map(|broker| {
-            directories.get(broker).and_then(|directory| digest(&directory.join(&folder)).ok())
+            directories
+                .get(broker)
+                .and_then(|directory| digest(&directory.join(&folder), from).ok())
         });
         let first = digests.next().flatten();
         first.is_none() || !digests.all(|digest| digest == first)
@@ -33,7 +49,10 @@ pub(super) fn different(
     loop {
         left.retain(|partition| differs(*partition, &replicas[partition]));
         if left.is_empty() || Instant::now() >= deadline {
-            let part = |it: &i32| parting(directories, &format!("{topic}-{it}"), &replicas[it]);
+            let part = |it: &i32| {
+                let folder = format!("{topic}-{it}");
+                parting(directories, &folder, &replicas[it], start(&folder))
+            };
             return left.iter().map(part).collect();
         }
         std::thread::sleep(PAUSE);
@@ -41,12 +60,19 @@ pub(super) fn different(
 }
 
 /// Describes the offset at which two replicas diverge.
-fn parting(directories: &BTreeMap<i32, PathBuf>, partition: &str, brokers: &[i32]) -> String {
+fn parting(
+    directories: &BTreeMap<i32, PathBuf>,
+    partition: &str,
+    brokers: &[i32],
+    from: Option<i64>,
+) -> String {
     let log = |broker: &i32| {
         let folder = directories.get(broker)?.join(partition);
-        let segments = segments(&folder).ok()?;
-        let bytes = segments.iter().map(fs::read).collect::<io::Result<Vec<_>>>();
-        Some((*broker, bytes.ok()?.concat()))
+        let mut bytes = Vec::new();
+        for segment in segments(&folder).ok()? {
+            open_from(&segment, from).ok()?.read_to_end(&mut bytes).ok()?;
+        }
+        Some((*broker, bytes))
     };
     let logs: Vec<(i32, Vec<u8>)> = brokers.iter().filter_map(log).collect();
     let Some(((first, one), others)) = logs.split_first() else {
@@ -86,13 +112,32 @@ fn segments(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(segments)
 }
 
+fn start_offset(folder: &Path) -> Option<i64> {
+    segments(folder).ok()?.first()?.file_stem()?.to_str()?.parse().ok()
+}
+
+/// Opens a segment at its first batch that does not start below `from`.
+fn open_from(segment: &Path, from: Option<i64>) -> io::Result<File> {
+    let mut file = File::open(segment)?;
+    let Some(from) = from else { return Ok(file) };
+    let (mut base, mut length) = ([0; 8], [0; 4]);
+    while file.read_exact(&mut base).and_then(|()| file.read_exact(&mut length)).is_ok() {
+        if from <= i64::from_be_bytes(base) {
+            file.seek_relative(-(BATCH_PREFIX_BYTES as i64))?;
+            break;
+        }
+        file.seek_relative(u32::from_be_bytes(length).into())?;
+    }
+    Ok(file)
+}
+
 /// Length and hash of a partition's log, from its first segment to its last. Segments may end at
 /// different places on different brokers.
-fn digest(folder: &Path) -> io::Result<(u64, u64)> {
+fn digest(folder: &Path, from: Option<i64>) -> io::Result<(u64, u64)> {
     let (mut length, mut hasher) = (0, DefaultHasher::new());
     let mut buffer = vec![0; 256 << 10];
     for segment in segments(folder)? {
-        let mut file = File::open(segment)?;
+        let mut file = open_from(&segment, from)?;
         loop {
             match file.read(&mut buffer)? {
                 0 => break,
@@ -124,14 +169,17 @@ mod tests {
         log(1, "0.log", b"abc");
         log(1, "3.log", b"def");
         log(2, "0.log", b"abcdef");
-        assert!(different(&directories, "t", &replicas).is_empty());
+        assert!(different(&directories, "t", &replicas, Range::Whole).is_empty());
         let batch = |offset: i64, text: &[u8]| {
             [&offset.to_be_bytes()[..], &(text.len() as u32).to_be_bytes(), text].concat()
         };
         fs::remove_file(folder.path().join("1/t-0/3.log")).unwrap();
         log(1, "0.log", &[batch(0, b"abc"), batch(5, b"def")].concat());
         log(2, "0.log", &[batch(0, b"abc"), batch(5, b"deg")].concat());
-        let parted = different(&directories, "t", &replicas);
+        let parted = different(&directories, "t", &replicas, Range::Whole);
         assert_eq!(parted, ["t-0: broker 1 and broker 2 diverge at offset 5"]);
+        fs::remove_file(folder.path().join("2/t-0/0.log")).unwrap();
+        log(2, "5.log", &batch(5, b"def"));
+        assert!(different(&directories, "t", &replicas, Range::Retained).is_empty());
     }
 }

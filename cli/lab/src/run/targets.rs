@@ -7,16 +7,20 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use client::Client;
 use cluster::{Role, ServerId};
-use kafka::messages::MetadataResponse;
+use kafka::messages::{FindCoordinatorRequest, MetadataResponse};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use crate::experiment::FaultTarget;
+use crate::load::settings::{group_id, transactional_id};
 use crate::system::System;
 
 /// How long to wait for a leader or an active controller to target.
 const FIND_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
+/// The key types of FindCoordinator.
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
 
 /// Resolves targets against the cluster and the repeat's topic.
 pub(super) struct Targets<'a> {
@@ -46,7 +50,7 @@ impl Targets<'_> {
             let found = self.find(whom, random).await;
             let running = self.running()?;
             let runs = found.as_ref().is_ok_and(|it| it.iter().any(|id| running.contains(id)));
-            if runs || Instant::now() >= deadline {
+            if runs || whom.is_fixed() || Instant::now() >= deadline {
                 return found;
             }
             tokio::time::sleep(PAUSE).await;
@@ -66,6 +70,12 @@ impl Targets<'_> {
             FaultTarget::Controllers => return of_role(Role::Controller),
             FaultTarget::ZooKeepers => return of_role(Role::ZooKeeper),
             FaultTarget::Broker(id) => return Ok(vec![ServerId::broker(id)]),
+            FaultTarget::GroupCoordinator => {
+                return self.coordinator(GROUP_KEY, &group_id(self.topic)).await;
+            }
+            FaultTarget::TransactionCoordinator => {
+                return self.coordinator(TRANSACTION_KEY, &transactional_id(self.topic, 0)).await;
+            }
             FaultTarget::ActiveController => {
                 return Ok(vec![self.system.active_controller().await?]);
             }
@@ -106,6 +116,18 @@ impl Targets<'_> {
         Ok(vec![*others.choose(random).context("no eligible server found")?])
     }
 
+    async fn coordinator(&self, key_type: i8, key: &str) -> Result<Vec<ServerId>> {
+        let request = FindCoordinatorRequest {
+            key_type,
+            coordinator_keys: vec![key.into()],
+            ..Default::default()
+        };
+        let response = self.client().await?.call(&request).await?;
+        let found = response.coordinators.first().context("the response names no coordinator")?;
+        client::check(format!("cannot find the coordinator of {key}"), found.error_code, None)?;
+        Ok(vec![ServerId::broker(found.node_id)])
+    }
+
     async fn ensemble_leader(&self) -> Result<ServerId> {
         self.system.ensemble_leader().await?.context("the cluster has no ZooKeeper ensemble")
     }
@@ -130,9 +152,12 @@ impl Targets<'_> {
         Ok(led.map(|it| it.partition_index).collect())
     }
 
+    async fn client(&self) -> Result<Client> {
+        Client::connect(&self.system.bootstrap()?).await
+    }
+
     async fn metadata(&self) -> Result<MetadataResponse> {
-        let mut client = Client::connect(&self.system.bootstrap()?).await?;
-        client.metadata(Some(&[self.topic.to_owned()])).await
+        self.client().await?.metadata(Some(&[self.topic.to_owned()])).await
     }
 
     /// The servers that have a running process.

@@ -2,16 +2,17 @@
 
 use client::words::plural;
 
-use super::cycle::{Checks, Gaps, Judge};
+use super::cycle::{Anomaly, Gaps, Group, Judge};
 use super::inject::Injected;
-use crate::experiment::Limits;
+use crate::experiment::{Guarantee, Limits};
 use history::{Judgement, Verdict};
 
 /// The inputs of the verdict.
 pub(super) struct Weighing<'a> {
     pub verdict: &'a Verdict,
-    pub checks: &'a Checks,
-    pub replicas_differ: &'a [String],
+    pub anomalies: &'a [Anomaly],
+    pub guarantee: Guarantee,
+    pub group: Option<Group>,
     pub gaps: &'a Gaps,
     pub limits: &'a Limits,
     pub faults: &'a [Injected],
@@ -20,39 +21,20 @@ pub(super) struct Weighing<'a> {
     pub stopped: &'a [String],
     pub remarks: &'a [String],
     pub cut_off: bool,
-    pub first_regression: Option<&'a str>,
 }
 
 impl Weighing<'_> {
     /// A violated guarantee fails the repeat. Missing evidence makes it unknown, never a pass.
     pub(super) fn judge(&self) -> (Judgement, Vec<String>) {
-        let mut broken: Vec<String> = self
-            .verdict
-            .violations()
-            .map(|(name, finding)| {
-                let first = finding.examples.first().map(|it| format!(" ({it})"));
-                let (count, name) = (finding.count, name.replace('_', " "));
-                format!("{count} {name}{}", first.unwrap_or_default())
-            })
-            .collect();
-        if let [first, ..] = self.replicas_differ {
-            let count = self.replicas_differ.len();
-            broken.push(format!("replicas diverged in {} ({first})", plural(count, "partition")));
-        }
-        let Checks { committed_back, two_leaders, changes_lost, .. } = self.checks;
-        for (count, what, first) in [
-            (committed_back, "committed offset regressions", self.first_regression),
-            (two_leaders, "epochs with two leaders", None),
-            (changes_lost, "acknowledged metadata changes lost", None),
-        ] {
-            if *count > 0 {
-                let first = first.map(|it| format!(" ({it})")).unwrap_or_default();
-                broken.push(format!("{what}: {count}{first}"));
-            }
-        }
+        let is_permitted =
+            |it: &Anomaly| it.kind == "duplicated" && self.guarantee == Guarantee::AtLeastOnce;
+        let mut broken: Vec<String> =
+            self.anomalies.iter().filter(|it| !is_permitted(it)).map(reason).collect();
+        let group_limit_ms = self.limits.group_gap_ms.or(self.limits.read_gap_ms);
         for (what, gap_ms, limit_ms) in [
             ("writes", self.gaps.write_ms, self.limits.write_gap_ms),
             ("reads", self.gaps.read_ms, self.limits.read_gap_ms),
+            ("the consumer group", self.group.map_or(0.0, |it| it.gap_ms), group_limit_ms),
             ("admin requests", self.gaps.admin_ms, self.limits.admin_gap_ms),
         ] {
             if let Some(limit_ms) = limit_ms.filter(|limit_ms| gap_ms > f64::from(*limit_ms)) {
@@ -103,6 +85,18 @@ impl Weighing<'_> {
     }
 }
 
+fn reason(anomaly: &Anomaly) -> String {
+    let Anomaly { kind, count, examples } = anomaly;
+    let what = match kind.as_str() {
+        "replicas_differ" => format!("replicas diverged in {}", plural(*count, "partition")),
+        "committed_back" => format!("committed offset regressions: {count}"),
+        "two_leaders" => format!("epochs with two leaders: {count}"),
+        "changes_lost" => format!("acknowledged metadata changes lost: {count}"),
+        _ => format!("{count} {}", kind.replace('_', " ")),
+    };
+    what + &examples.first().map(|it| format!(" ({it})")).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,9 +110,9 @@ mod tests {
             let judge = Judge { noticed: true, ..Judge::default() };
             let weighing = Weighing {
                 verdict: &verdict,
-                checks: &Checks::default(),
-                first_regression: None,
-                replicas_differ: &[],
+                anomalies: &[],
+                guarantee: Guarantee::ExactlyOnce,
+                group: None,
                 gaps: &Gaps::default(),
                 limits: &Limits::default(),
                 faults: &[],

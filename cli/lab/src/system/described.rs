@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 
-use super::{Signal, System};
+use super::{Capabilities, Signal, System, Timeout};
 use crate::experiment::toml_error;
 use crate::publisher::lock;
 
@@ -216,6 +216,20 @@ impl System for Described {
 
     fn session_ms(&self) -> u32 {
         self.file.session_ms
+    }
+
+    fn timeouts(&self) -> Vec<Timeout> {
+        vec![Timeout::of(&[], Timeout::BROKER, "session_ms", self.file.session_ms)]
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let optional = [(Signal::Stop, &self.file.stop), (Signal::Pause, &self.file.pause)];
+        let missing = optional.into_iter().filter(|(_, command)| command.is_none());
+        Capabilities {
+            brokers: self.file.brokers.clone(),
+            missing_signals: missing.map(|(signal, _)| signal).collect(),
+            ..Capabilities::default()
+        }
     }
 
     async fn up(&self) -> Result<()> {

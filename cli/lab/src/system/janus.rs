@@ -16,15 +16,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use super::{Milestone, SESSION, Signal, System, healthy, session_settings, timeouts_of_janus};
+use super::{
+    Capabilities, ELECTION, ENSEMBLE, HEARTBEAT, Milestone, REBALANCE_DELAY, REPLICA_LAG, SESSION,
+    Signal, System, Timeout, healthy, session_settings, timeouts_of_janus,
+};
 use crate::disk;
-use crate::experiment::Experiment;
+use crate::experiment::{Experiment, Timeouts};
 
 /// The timeout for fetching one server's milestones.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// The retry backoff of a mode switch.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The shortest session that the local ensemble grants.
+const ENSEMBLE_SESSION_MIN_MS: u32 = 1000;
 
 /// A Janus cluster in one of its modes.
 #[derive(Debug)]
@@ -46,7 +52,13 @@ impl Janus {
         let folder = folder.context("cannot create a temporary directory")?;
         let (session_ms, timeouts) = timeouts_of_janus(mode, experiment.timeouts);
         let session = experiment.cluster.session_timeout_ms.into_iter().flat_map(session_settings);
-        let timeouts = timeouts.into_iter().chain(session);
+        // With ZooKeeper, the session timeout also applies to the controller.
+        let equal = experiment
+            .cluster
+            .session_timeout_ms
+            .filter(|_| experiment.timeouts == Timeouts::Equal);
+        let election = equal.map(|it| (ELECTION, it.max(ENSEMBLE_SESSION_MIN_MS)));
+        let timeouts = timeouts.into_iter().chain(session).chain(election).chain([REBALANCE_DELAY]);
         let timeouts = timeouts.map(|(key, value)| (key.to_owned(), value.to_string()));
         // Of two entries for a key, the later one counts.
         let set: BTreeMap<String, String> =
@@ -114,6 +126,34 @@ impl System for Janus {
 
     fn session_ms(&self) -> u32 {
         self.session_ms
+    }
+
+    fn timeouts(&self) -> Vec<Timeout> {
+        // The defaults are those of `janus up`.
+        let of =
+            |purpose, key, default_ms| Timeout::of(&self.options.set, purpose, key, default_ms);
+        let mut ensemble = of(Timeout::CONTROLLER, ENSEMBLE, 3000);
+        ensemble.ms = ensemble.ms.max(ENSEMBLE_SESSION_MIN_MS);
+        let mut timeouts = vec![
+            of(Timeout::BROKER, SESSION, self.session_ms),
+            of(Timeout::HEARTBEAT, HEARTBEAT, 500),
+            of(Timeout::FOLLOWER, REPLICA_LAG, 30_000),
+        ];
+        let uses = |mode| self.mode == mode || self.switches;
+        timeouts.extend(uses(Mode::Raft).then(|| of(Timeout::CONTROLLER, ELECTION, 600)));
+        timeouts.extend(uses(Mode::ZooKeeper).then_some(ensemble));
+        timeouts
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let UpOptions { brokers, controllers, zookeepers, .. } = self.options;
+        Capabilities {
+            brokers: (1..=brokers.unwrap_or(0)).collect(),
+            controllers: controllers.unwrap_or(0) as u32,
+            zookeepers: zookeepers.unwrap_or(if self.switches { 3 } else { 0 }) as u32,
+            disk_faults: true,
+            missing_signals: Vec::new(),
+        }
     }
 
     async fn up(&self) -> Result<()> {

@@ -16,7 +16,10 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{Signal, System, session_settings};
+use super::{
+    Capabilities, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG, SESSION, Signal, System,
+    Timeout, session_settings,
+};
 use crate::experiment::{Experiment, Timeouts};
 use crate::publisher::lock;
 
@@ -68,6 +71,7 @@ impl ApacheKafka {
         options.coordinators = experiment.cluster.controllers as i32;
         options.settings =
             settings.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        options.settings.push((REBALANCE_DELAY.0.into(), REBALANCE_DELAY.1.to_string()));
         let mut session_ms = session_ms;
         if let Some(wanted_ms) = experiment.cluster.session_timeout_ms {
             let [session, heartbeat, ensemble] = session_settings(wanted_ms);
@@ -113,6 +117,42 @@ impl System for ApacheKafka {
 
     fn session_ms(&self) -> u32 {
         self.session_ms
+    }
+
+    fn timeouts(&self) -> Vec<Timeout> {
+        let of = |purpose, key, default_ms| {
+            Timeout::of(&self.options.settings, purpose, key, default_ms)
+        };
+        let session = |purpose, key| Timeout::of(&[], purpose, key, self.session_ms);
+        let lag = of(Timeout::FOLLOWER, REPLICA_LAG, 30_000);
+        match self.options.release {
+            KafkaRelease::Kafka43 => vec![
+                session(Timeout::BROKER, SESSION),
+                of(Timeout::HEARTBEAT, HEARTBEAT, 2000),
+                lag,
+                of(Timeout::CONTROLLER, "controller.quorum.fetch.timeout.ms", 2000),
+            ],
+            KafkaRelease::Kafka39 => vec![
+                session(Timeout::BROKER, ENSEMBLE),
+                lag,
+                session(Timeout::CONTROLLER, ENSEMBLE),
+            ],
+        }
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let quorum = self.options.coordinators as u32;
+        let (controllers, zookeepers) = match self.options.release {
+            KafkaRelease::Kafka43 => (quorum, 0),
+            KafkaRelease::Kafka39 => (0, quorum),
+        };
+        Capabilities {
+            brokers: (1..=self.options.brokers).collect(),
+            controllers,
+            zookeepers,
+            disk_faults: true,
+            missing_signals: Vec::new(),
+        }
     }
 
     async fn up(&self) -> Result<()> {

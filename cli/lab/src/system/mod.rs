@@ -5,6 +5,7 @@
 mod described;
 mod janus;
 mod kafka;
+mod support;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,14 +14,15 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use async_trait::async_trait;
 use client::Bootstrap;
-use cluster::{BadDisk, BrokerState, Health, Mode, Network, Role, ServerId, Status};
-use serde::Deserialize;
+use cluster::{BadDisk, BrokerState, Health, Mode, Network, ServerId, Status};
+use serde::{Deserialize, Serialize};
 
-use crate::experiment::{Act, Experiment, FaultTarget, Timeouts};
+use crate::experiment::{Act, Timeouts};
 
 pub use described::{Described, Description};
 pub use janus::Janus;
 pub use kafka::ApacheKafka;
+pub use support::{Capabilities, cannot};
 
 /// What is done to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +48,31 @@ pub struct Milestone {
     pub unix_us: u64,
 }
 
+/// A timeout that takes part in failure detection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeout {
+    /// What it is for, in the same words for every system.
+    pub purpose: String,
+    /// The key that sets it in this system.
+    pub setting: String,
+    /// Its effective value.
+    pub ms: u32,
+}
+
+impl Timeout {
+    pub(crate) const BROKER: &str = "Broker failure";
+    pub(crate) const CONTROLLER: &str = "Controller failure";
+    const HEARTBEAT: &str = "Broker heartbeat";
+    const FOLLOWER: &str = "Follower lag";
+
+    /// With the value in `settings`, if there is one.
+    fn of(settings: &[(String, String)], purpose: &str, setting: &str, default_ms: u32) -> Self {
+        let set = settings.iter().rfind(|(key, _)| key == setting);
+        let ms = set.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(default_ms);
+        Self { purpose: purpose.into(), setting: setting.into(), ms }
+    }
+}
+
 /// A cluster that the lab can create, inject faults into, and heal.
 #[async_trait]
 pub trait System: Send + Sync {
@@ -60,6 +87,12 @@ pub trait System: Send + Sync {
 
     /// The broker session timeout.
     fn session_ms(&self) -> u32;
+
+    /// Its failure detection timeouts, as far as they are known.
+    fn timeouts(&self) -> Vec<Timeout>;
+
+    /// The servers that it will have, and the faults that it supports. Known before it starts.
+    fn capabilities(&self) -> Capabilities;
 
     /// Makes an empty cluster and waits until it serves.
     async fn up(&self) -> Result<()>;
@@ -158,56 +191,6 @@ pub fn check_distinct(systems: &[Arc<dyn System>]) -> Result<()> {
     Ok(())
 }
 
-/// Why a system does not support an experiment's faults; `None` if it does.
-pub fn cannot(system: &dyn System, experiment: &Experiment) -> Option<String> {
-    let servers = system.servers().unwrap_or_default();
-    let has_ensemble = servers.iter().any(|(id, _)| id.role == Role::ZooKeeper);
-    let has_bad_disks = servers.iter().any(|(id, _)| system.bad_disk(*id).is_some());
-    experiment.faults.iter().find_map(|fault| {
-        if fault.act.is_of_the_network() && system.network().is_none() {
-            return Some("this system does not support network fault injection".into());
-        }
-        if fault.act.is_of_the_disk() && !has_bad_disks {
-            return Some("this system does not support disk fault injection".into());
-        }
-        if fault.during.is_some() && !experiment.switches_the_mode() {
-            return Some(
-                "`during` requires a mode switch; add a fault with switch = \"mode\"".into(),
-            );
-        }
-        if matches!(fault.act, Act::Replace | Act::Switch) && system.mode().is_none() {
-            return Some(
-                "broker replacement and mode switching are only supported for Janus \
-                         clusters"
-                    .into(),
-            );
-        }
-        if fault.act == Act::Replace && experiment.needs_proxies() {
-            return Some(
-                "broker replacement cannot be combined with network faults; use separate \
-                 experiments"
-                    .into(),
-            );
-        }
-        let is_of_the_ensemble = |whom: &FaultTarget| {
-            whom.is_of_the_ensemble() || *whom == FaultTarget::Majority && system.needs_ensemble()
-        };
-        let hits_the_ensemble = has_ensemble && fault.whom.iter().any(is_of_the_ensemble);
-        if fault.act.is_of_the_network() && hits_the_ensemble {
-            return Some(
-                "network faults between ZooKeeper servers are not supported; use from = \
-                 \"zookeepers\" to disrupt connections to the ensemble"
-                    .into(),
-            );
-        }
-        let mut named = fault.whom.iter().chain(&fault.from);
-        if named.any(|whom| whom.is_of_the_ensemble()) && !has_ensemble {
-            return Some("this system has no ZooKeeper servers".into());
-        }
-        None
-    })
-}
-
 /// Checks a cluster's health using only the Kafka protocol.
 async fn health_by_protocol(bootstrap: &Bootstrap, brokers: &[i32]) -> Result<(), String> {
     let status = Status::fetch(bootstrap, None).await.map_err(|error| format!("{error:#}"))?;
@@ -247,6 +230,10 @@ pub(crate) fn first_signal(act: Act) -> Option<Signal> {
 const SESSION: &str = "broker.session.timeout.ms";
 const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
 const ENSEMBLE: &str = "zookeeper.session.timeout.ms";
+const ELECTION: &str = "controller.quorum.election.timeout.ms";
+const REPLICA_LAG: &str = "replica.lag.time.max.ms";
+/// Each repeat waits for a new group to form, which takes 6 s with the default delay.
+const REBALANCE_DELAY: (&str, u32) = ("group.initial.rebalance.delay.ms", 300);
 
 /// The settings for `cluster.session_timeout_ms`, with six heartbeats per session as in `janus up`.
 fn session_settings(session_ms: u32) -> [(&'static str, u32); 3] {
@@ -255,7 +242,6 @@ fn session_settings(session_ms: u32) -> [(&'static str, u32); 3] {
 
 /// The broker session timeout and the Janus settings for a timeout preset.
 fn timeouts_of_janus(mode: Mode, timeouts: Timeouts) -> (u32, Vec<(&'static str, u32)>) {
-    const ELECTION: &str = "controller.quorum.election.timeout.ms";
     match timeouts {
         Timeouts::Responsive => (3000, Vec::new()),
         Timeouts::Equal => (3000, [ELECTION, SESSION, ENSEMBLE].map(|key| (key, 3000)).to_vec()),

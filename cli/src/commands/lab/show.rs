@@ -25,6 +25,9 @@ pub(super) async fn run(
     let results = lab::run::run(plan, &tell, interrupts.next()).await;
     bar.finish_and_clear();
     let results = results?;
+    for (system, reason) in &results.left_out {
+        output.note(format!("{system} cannot run this experiment: {reason}"));
+    }
     if results.interrupted {
         output
             .note("interrupted; the servers that the lab started were stopped, and the report contains partial results");
@@ -60,6 +63,9 @@ fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
 pub(super) fn show(report: &Report, output: &Output) -> Result<()> {
     output.show(report, || table(report))?;
     output.note(format!("report written to {}", report.report.display()));
+    if let (Judgement::Unknown, [system, ..]) = (report.verdict, report.left_out.as_slice()) {
+        return Err(Unknown(format!("{} was not tested: {}", system.what, system.why)).into());
+    }
     conclude(report.verdict, &report.runs)
 }
 
@@ -96,6 +102,7 @@ fn table(report: &Report) -> Table {
         "write gap",
         "read gap",
         "admin gap",
+        "group gap",
     ]);
     table.title(format!("{}: {}", report.about, report.verdict));
     for system in &report.systems {
@@ -115,6 +122,7 @@ fn table(report: &Report) -> Table {
             gap(&system.write_gap_ms),
             gap(&system.read_gap_ms),
             gap(&system.admin_gap_ms),
+            gap(&system.group_gap_ms),
         ]);
     }
     let phases = report.systems.iter().filter_map(|system| {
@@ -126,6 +134,9 @@ fn table(report: &Report) -> Table {
         (!known.is_empty()).then(|| format!("{}, repeat {repeat}: {known}", system.name))
     });
     let left_out = report.not_shown.iter().map(|it| format!("{}: {}", it.what, it.why));
-    table.footer(phases.chain(left_out).collect::<Vec<_>>().join("\n"));
+    let unequal: Vec<&str> = report.differences.iter().map(|it| it.condition.as_str()).collect();
+    let unequal =
+        (!unequal.is_empty()).then(|| format!("Conditions that differ: {}", unequal.join(", ")));
+    table.footer(phases.chain(unequal).chain(left_out).collect::<Vec<_>>().join("\n"));
     table
 }

@@ -2,6 +2,7 @@
 //!
 //! `verdict` has the result and its evidence, `results` the measurements, and `setup` the conditions.
 
+mod conditions;
 mod results;
 mod setup;
 mod verdict;
@@ -26,6 +27,7 @@ pub(super) fn gap_of(measure: Measure) -> &'static str {
     match measure {
         Measure::Writes => "write gap",
         Measure::Reads => "read gap",
+        Measure::Group => "group gap",
         Measure::Admin => "admin gap",
     }
 }
@@ -42,9 +44,9 @@ impl Single<'_> {
         let passed = *verdict == Judgement::Pass;
         let main: Markup = html! {
             (self.hero())
-            @if !passed { (self.records()) (self.events()) (self.checks()) }
-            (self.setup()) (self.over_time()) (self.spread()) (self.phases()) (self.partitions())
-            @if passed { (self.checks()) }
+            @if !passed { (self.anomalies()) (self.records()) (self.events()) (self.checks()) }
+            (self.setup()) (conditions::section_of(self.report)) (self.over_time()) (self.spread()) (self.phases()) (self.partitions())
+            @if passed { (self.checks()) (self.anomalies()) }
             (self.proof()) (self.cost()) (not_covered(&self.report.not_shown)) (self.again())
         };
         let frame = Frame {

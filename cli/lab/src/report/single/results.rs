@@ -8,29 +8,40 @@ use crate::experiment::Measure;
 use crate::report::charts::{NO_BREAK, megabytes, ms, number};
 use crate::report::data::{SystemReport, median, worst};
 use crate::report::page::{Cell, Row, cells, figure, lead, note, section, style_of, table, who};
-use crate::report::{comparison, figures};
-use crate::run::cycle::Share;
+use crate::report::{comparison, differences, figures};
+use crate::run::cycle::{Group, Share};
+
+/// The number of records that must be due in a window for its throughput to be meaningful.
+const WINDOW_RECORDS: f64 = 20.0;
 
 impl Single<'_> {
     pub(super) fn over_time(&self) -> Markup {
         let medians = self.medians();
-        let Some((_, first)) = medians.first() else { return html! {} };
+        if medians.is_empty() {
+            return html! {};
+        }
         let due_per_s = self.experiment.load.rate * self.experiment.load.partitions;
+        // In a shorter window, the schedule alone would make the throughput vary.
+        let transaction_s = f64::from(self.experiment.load.transaction_ms) / 1000.0;
+        let window_s = (WINDOW_RECORDS / f64::from(due_per_s.max(1))).max(5.0 * transaction_s);
+        let step_s = medians.iter().map(|(_, it)| it.timeline.step_s).fold(0.001, f64::max);
+        let window_s = (window_s / step_s).ceil() * step_s;
         let least = |(system, repeat): &Median<'_>| {
             let timeline = &repeat.timeline;
-            let steps = timeline.acked_per_s.iter().enumerate();
+            let width = ((window_s / timeline.step_s).round() as usize).max(1);
+            let steps = timeline.acked_per_s.windows(width).enumerate();
             let during = steps.filter(|(index, _)| {
                 let at = timeline.from_s + *index as f64 * timeline.step_s;
                 at >= -timeline.step_s / 2.0 && at < repeat.until_s.unwrap_or(0.0)
             });
             let part = |acked| (100.0 * f64::from(acked) / f64::from(due_per_s.max(1))).min(100.0);
-            let least = during.map(|(_, acked)| *acked).min();
+            let least = during.map(|(_, acked)| acked.iter().sum::<u32>() / width as u32).min();
             let least = least.map_or("unknown".into(), |it| format!("{:.0}{NO_BREAK}%", part(it)));
             format!("{least} with {}", system.name)
         };
         let finding = format!(
             "Throughput in the worst {} of the fault, relative to the target rate: {}.",
-            ms(first.timeline.step_s * 1000.0),
+            ms(window_s * 1000.0),
             medians.iter().map(least).collect::<Vec<_>>().join("; ")
         );
         let due = format!("target rate {}; shaded while the fault is active", thousands(due_per_s));
@@ -60,6 +71,7 @@ impl Single<'_> {
         let limit = match measure {
             Measure::Writes => limits.write_gap_ms,
             Measure::Reads => limits.read_gap_ms,
+            Measure::Group => limits.group_gap_ms.or(limits.read_gap_ms),
             Measure::Admin => limits.admin_gap_ms,
         };
         let scale = if figures::needs_log(&systems) { ", log scale" } else { "" };
@@ -69,7 +81,7 @@ impl Single<'_> {
             let title = html! { (name) @if !explained.is_empty() { small { (explained) } } };
             (false, cells(title, systems.iter().map(|(system, _)| middle(system))))
         };
-        let rows = [
+        let mut rows = vec![
             row("Outage", "the gap that the fault caused", |it| &it.outage_ms),
             row("Write gap", "", |it| &it.write_gap_ms),
             row("Read gap", "", |it| &it.read_gap_ms),
@@ -78,6 +90,21 @@ impl Single<'_> {
                 &it.complete_ms
             }),
         ];
+        let of_group = |title: &str, of: fn(Group) -> u64| -> Row {
+            let cell = |system: &SystemReport| {
+                let runs = self.report.runs.iter().filter(|run| run.is_of(system));
+                let values: Vec<f64> = runs.filter_map(|run| Some(of(run.group?) as f64)).collect();
+                Cell::number(median(&values).map_or("unknown".into(), |it| number(it, 1)))
+            };
+            (false, cells(title, systems.iter().map(|(system, _)| cell(system))))
+        };
+        if self.experiment.load.members > 0 {
+            rows.extend([
+                row("Group gap", "", |it| &it.group_gap_ms),
+                of_group("Rebalances", |it| it.rebalances),
+                of_group("Records redelivered to the group", |it| it.redelivered),
+            ]);
+        }
         let head = cells("Median of all repeats", systems.iter().map(|(system, _)| column(system)));
         let body = html! {
             (lead(difference(&systems)))
@@ -100,7 +127,7 @@ impl Single<'_> {
         }));
         let finding = match self.experiment.measure {
             Measure::Admin => format!("The failover was complete after {decided}."),
-            Measure::Writes | Measure::Reads => format!(
+            _ => format!(
                 "New leaders took over after {decided}. Clients spent the remaining time \
                  discovering them."
             ),
@@ -173,6 +200,21 @@ impl Single<'_> {
 /// How the two modes compare, and how certain that is. `systems` is not empty.
 fn difference(systems: &[(&SystemReport, &[f64])]) -> String {
     let of = |id: &str| systems.iter().find(|(system, _)| system.id == id).map(|(_, gaps)| *gaps);
+    let modes = systems
+        .iter()
+        .map(|(system, _)| *system)
+        .filter(|it| ["raft", "zookeeper"].contains(&it.id.as_str()));
+    if modes.clone().count() == 2 {
+        let unequal = differences::between(modes.clone());
+        let caveat = "A difference in the results cannot be attributed to the mode";
+        if modes.clone().any(|it| it.conditions.is_none()) {
+            return format!("{caveat}, because the conditions were not recorded.");
+        }
+        if !unequal.is_empty() {
+            let names = list(unequal.iter().map(|it| it.condition.to_lowercase()));
+            return format!("{caveat}, because these conditions differ too: {names}.");
+        }
+    }
     if let (Some(raft), Some(zookeeper)) = (of("raft"), of("zookeeper"))
         && raft.len().min(zookeeper.len()) > 2
     {

@@ -4,21 +4,18 @@ use client::words::{count, plural};
 use maud::{Markup, html};
 
 use super::Single;
+use crate::experiment::Guarantee;
 use crate::report::charts::ms;
 use crate::report::data::SystemReport;
 use crate::report::page::{command, facts, lead, section};
-use crate::run::DURABILITY_KEYS;
-
-/// The value of a property whose name contains one of these is not shown.
-const SECRET_WORDS: [&str; 5] = ["password", "secret", "passphrase", ".pem", "jaas"];
+use crate::run::{DURABILITY_KEYS, shown_value};
 
 /// `key=value`, separated by commas.
-fn properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
+pub(super) fn properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
     html! {
         @for (index, (key, value)) in all.into_iter().enumerate() {
-            @let is_secret = SECRET_WORDS.iter().any(|word| key.contains(word));
             @if index > 0 { ", " }
-            code { (key) "=" @if is_secret { "(hidden)" } @else { (value) } }
+            code { (key) "=" (shown_value(key, value)) }
         }
     }
 }
@@ -81,7 +78,7 @@ impl Single<'_> {
                 @let set = load.consumer_properties();
                 @if !set.is_empty() { ", " (pairs(&set)) }
             }),
-            ("Session timeout", html! { "as configured: " (each(&session)) }),
+            ("Broker session", html! { "as configured: " (each(&session)) }),
             ("Limits", self.limits()),
             ("Seed", html! { (report.seed) }),
         ]);
@@ -97,10 +94,13 @@ impl Single<'_> {
         let gaps = [
             ("write gap", limits.write_gap_ms),
             ("read gap", limits.read_gap_ms),
+            ("group gap", limits.group_gap_ms),
             ("admin gap", limits.admin_gap_ms),
         ];
         html! {
-            "set before the run: no lost, duplicated, reordered or phantom records"
+            "set before the run: no lost, "
+            @if self.experiment.load.guarantee == Guarantee::ExactlyOnce { "duplicated, " }
+            "reordered or phantom records"
             @for (what, limit) in gaps { @if let Some(limit) = limit {
                 "; " (what) " of at most " (ms(limit.into()))
                 @if self.report.limits_only_janus { " for Janus" }

@@ -4,7 +4,7 @@ use client::words::{count, plural, thousands};
 use maud::{Markup, html};
 
 use super::{Single, column, gap_of};
-use crate::experiment::Measure;
+use crate::experiment::{Guarantee, Measure, Profile};
 use crate::report::charts::{NO_BREAK, ms};
 use crate::report::data::{OffendingOf, SystemReport, median, worst};
 use crate::report::page::{Cell, Row, cells, facts, hero, lead, note, section, sign, table, who};
@@ -45,10 +45,16 @@ impl Single<'_> {
         let unobserved = Unobserved::of_any(report.systems.iter().map(|it| &it.unobserved));
         let (runs, records) = (report.runs.len(), count(acknowledged, "acknowledged record"));
         let repeats = plural(runs, "repeat");
+        let has_duplicates = report.systems.iter().any(|it| it.checks.duplicated > 0);
+        let often = if has_duplicates { "at least" } else { "exactly" };
         let finding = match report.verdict {
             Judgement::Pass => format!(
-                "{runs} of {repeats} passed: {records}, each stored exactly once and in order."
+                "{runs} of {repeats} passed: {records}, each stored {often} once and in order."
             ),
+            Judgement::Unknown if !report.left_out.is_empty() => {
+                let system = &report.left_out[0];
+                format!("{} was not tested: {}.", system.what, system.why)
+            }
             Judgement::Fail if lost > 0 => {
                 format!("Lost {} of {records}.", unobserved.show("lost", lost, thousands))
             }
@@ -72,7 +78,20 @@ impl Single<'_> {
         let explained = match measure {
             Measure::Writes => "between consecutive acknowledgements for a partition",
             Measure::Reads => "between consecutive records consumed from a partition",
+            Measure::Group => "between new records of a partition in the consumer group",
             Measure::Admin => "between consecutive successful metadata changes",
+        };
+        let all_are = |profile| {
+            self.report
+                .systems
+                .iter()
+                .all(|it| it.conditions.as_ref().map_or(Profile::Tuned, |it| it.profile) == profile)
+        };
+        let clients = match measure {
+            Measure::Admin => "",
+            _ if all_are(Profile::Tuned) => ", with tuned clients",
+            _ if all_are(Profile::Default) => ", with default clients",
+            _ => ", with different clients",
         };
         let signs = [
             "Every fault took effect",
@@ -81,7 +100,7 @@ impl Single<'_> {
         ];
         html! {
             ul.signs { @for it in signs { li { (sign(Judgement::Pass)) (it) } } }
-            h2 { "Longest " (gap_of(measure)) " " span { (explained) } }
+            h2 { "Longest " (gap_of(measure)) " " span { (explained) (clients) } }
             dl.figures { @for system in &self.report.systems {
                 @let gaps = system.gaps(measure);
                 @if let Some(middle) = median(gaps).map(ms) {
@@ -113,6 +132,21 @@ impl Single<'_> {
                 @if passed > 0 { (note(format!("{} passed.", plural(passed, "other repeat")))) }
             }
         }
+    }
+
+    pub(super) fn anomalies(&self) -> Markup {
+        let mut rows: Vec<Row> = Vec::new();
+        for run in self.report.runs.iter().filter(|it| !it.anomalies.is_empty()).take(REPEATS_SHOWN)
+        {
+            for it in &run.anomalies {
+                let title = format!("{}, repeat {}", self.report.name_of(run), run.repeat);
+                let found = format!("{} {}", thousands(it.count), it.kind.replace('_', " "));
+                let examples = html! { @for example in &it.examples { (example) br; } };
+                rows.push((false, cells(title, [Cell::text(found), Cell::text(examples)])));
+            }
+        }
+        let head = ["Repeat", "Finding", "First occurrences"].map(Cell::text);
+        html! { @if !rows.is_empty() { (section("anomalies", "Anomalies", table(&head, &rows, None))) } }
     }
 
     pub(super) fn records(&self) -> Markup {
@@ -174,7 +208,8 @@ impl Single<'_> {
             (bad, cells(title, systems.iter().map(cell)))
         };
         let mut rows: Vec<Row> = TOTALS.map(|it| row(it, false)).into();
-        rows.extend(VIOLATIONS.map(|it| row(it, true)));
+        let is_exact = self.experiment.load.guarantee == Guarantee::ExactlyOnce;
+        rows.extend(VIOLATIONS.map(|it| row(it, is_exact || it.0 != "duplicated")));
         let unobserved = Unobserved::of_any(systems.iter().map(|it| &it.unobserved));
         let unknown = VIOLATIONS.iter().filter(|it| unobserved.0.contains(it.0)).count();
         let finding = match rows.iter().filter(|(bad, _)| *bad).count() {

@@ -170,7 +170,7 @@ impl Suite {
                 "the same number of brokers and controllers, plus the ensemble in ZooKeeper mode",
             ),
             ("Timeouts", timeouts),
-            ("Workload", "the same records at the same times, from the same clients"),
+            ("Workload", "the same records at the same times, from clients with the tuned profile"),
             (
                 "Order",
                 "alternating (raft, ZooKeeper, ZooKeeper, raft, ...), so that drift affects both modes equally",
@@ -179,8 +179,11 @@ impl Suite {
             ("Seed", &first.seed.to_string()),
         ];
         let rows = rows.map(|(term, words)| (term, html! { (words) }));
-        let body =
-            html! { (lead("The runs differ only in the coordination mode.")) (facts(&rows)) };
+        let finding = match first.timeouts {
+            Timeouts::Equal => "The runs differ only in the coordination mode.",
+            _ => "The modes had different timeouts, which may explain a difference in the results.",
+        };
+        let body = html! { (lead(finding)) (facts(&rows)) };
         section("equal", "Test conditions", body)
     }
 

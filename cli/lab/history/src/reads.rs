@@ -1,0 +1,138 @@
+//! Checks that each consumer reads in offset order, and that neither a consumer nor the group leaves a record out.
+//!
+//! All processes that subscribe count as one group. It must receive every record between its first and its last.
+
+use std::collections::HashMap;
+
+use super::versions::KeyVersions;
+use super::{Action, FinalRead, History, Key, Operation, Outcome, Verdict};
+
+#[derive(Default)]
+struct Consumer {
+    /// The place of the last record of each key.
+    places: HashMap<Key, usize>,
+    subscribed: bool,
+}
+
+/// One key, by place.
+struct Log<'a> {
+    name: &'a str,
+    versions: &'a KeyVersions,
+    /// The places that a consumer must not pass over, in order. A record that nobody read counts as lost, not as skipped.
+    required: Vec<usize>,
+    /// Whether a member of the group received the record, or was already reported for skipping it.
+    delivered: Vec<bool>,
+}
+
+pub(super) fn check(
+    history: &History,
+    keys: &[KeyVersions],
+    final_read: FinalRead,
+    verdict: &mut Verdict,
+) {
+    let mut logs = logs(history, keys, final_read);
+    let mut consumers: HashMap<u32, Consumer> = HashMap::new();
+    for operation in history.operations() {
+        let consumer = consumers.entry(operation.process).or_default();
+        match &operation.action {
+            Action::Assign(kept) | Action::Subscribe(kept) if operation.outcome == Outcome::Ok => {
+                consumer.places.retain(|key, _| kept.contains(key));
+                consumer.subscribed = matches!(operation.action, Action::Subscribe(_));
+            }
+            _ => follow(&mut logs, operation, consumer, verdict),
+        }
+    }
+    logs.iter().for_each(|log| log.find_undelivered(verdict));
+}
+
+fn logs<'a>(history: &'a History, keys: &'a [KeyVersions], final_read: FinalRead) -> Vec<Log<'a>> {
+    let mut present: Vec<Vec<bool>> =
+        keys.iter().map(|it| vec![final_read == FinalRead::Partial; it.slots.len()]).collect();
+    for poll in history.operations().iter().flat_map(Operation::polls) {
+        let key = poll.key as usize;
+        for (offset, _) in &poll.records {
+            present[key][keys[key].place_of_offset(*offset)] = true;
+        }
+    }
+    let starts = history.log_starts();
+    let log = |(key, versions): (usize, &'a KeyVersions)| {
+        let retained = versions.place_of_offset(starts[key])..versions.slots.len();
+        Log {
+            name: history.name(key as Key),
+            versions,
+            required: retained.filter(|place| present[key][*place]).collect(),
+            delivered: vec![false; versions.slots.len()],
+        }
+    };
+    keys.iter().enumerate().map(log).collect()
+}
+
+fn follow(
+    logs: &mut [Log<'_>],
+    operation: &Operation,
+    consumer: &mut Consumer,
+    verdict: &mut Verdict,
+) {
+    let mut within: HashMap<Key, usize> = HashMap::new();
+    for poll in operation.polls() {
+        let log = &mut logs[poll.key as usize];
+        let earlier_poll = within.get(&poll.key).copied();
+        let mut previous = earlier_poll.or_else(|| consumer.places.get(&poll.key).copied());
+        // A group member's position may jump between two operations. Within one operation it may not, unless its
+        // assignment changed meanwhile.
+        let mut may_jump = poll.rebalanced || (earlier_poll.is_none() && consumer.subscribed);
+        for (offset, value) in &poll.records {
+            let to = log.versions.place_of_offset(*offset);
+            log.delivered[to] |= consumer.subscribed;
+            if let Some(from) = previous.replace(to).filter(|from| log.is_jump(*from, to)) {
+                let finding = match (may_jump, from < to) {
+                    (false, true) => &mut verdict.skipped,
+                    (false, false) => &mut verdict.reordered,
+                    (true, true) => &mut verdict.group_skipped,
+                    (true, false) => &mut verdict.redelivered,
+                };
+                finding.add(|| format!("{}: process {} read offset {offset} (value {value}) directly after offset {}", log.name, operation.process, log.versions.slots[from].offset));
+                if consumer.subscribed && !may_jump && from < to {
+                    log.delivered[from..to].fill(true);
+                }
+            }
+            may_jump = poll.rebalanced;
+        }
+        within.extend(previous.filter(|_| !poll.records.is_empty()).map(|it| (poll.key, it)));
+    }
+    if operation.outcome == Outcome::Ok {
+        consumer.places.extend(within);
+    }
+}
+
+impl Log<'_> {
+    /// The required places strictly between two others.
+    fn required_between(&self, from: usize, to: usize) -> &[usize] {
+        let later = &self.required[self.required.partition_point(|it| *it <= from)..];
+        &later[..later.partition_point(|it| *it < to)]
+    }
+
+    fn is_jump(&self, from: usize, to: usize) -> bool {
+        if to <= from {
+            // A consumer rightly returns to an offset that was overwritten, which is reported as inconsistent.
+            return !self.versions.slots[to].is_contested;
+        }
+        from + 1 < to && !self.required_between(from, to).is_empty()
+    }
+
+    fn find_undelivered(&self, verdict: &mut Verdict) {
+        let delivered = (0..self.delivered.len()).filter(|place| self.delivered[*place]);
+        for (from, to) in
+            delivered.clone().zip(delivered.skip(1)).filter(|(from, to)| from + 1 < *to)
+        {
+            let missed = self.required_between(from, to);
+            if let Some((first, last)) = missed.first().zip(missed.last()) {
+                let [first, last] = [first, last].map(|place| self.versions.slots[*place].offset);
+                let name = self.name;
+                verdict.skipped.add(|| {
+                    format!("{name}: no member of the group received offsets {first} to {last}")
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Tells deletion by retention from loss.
+
+use std::collections::BTreeMap;
+
+/// How long a topic keeps records. The default is forever.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Retention {
+    ms: Option<u64>,
+    bytes: Option<u64>,
+}
+
+/// An upper bound of what a record takes in a log beyond its value, if it has a batch and a transaction marker of its own.
+const RECORD_OVERHEAD_BYTES: u64 = 160;
+
+impl Retention {
+    pub(crate) const KEYS: [&str; 2] = ["retention.ms", "retention.bytes"];
+
+    /// From the configuration that the cluster reports for the topic.
+    pub(crate) fn of(config: &BTreeMap<String, String>) -> Self {
+        let [ms, bytes] = Self::KEYS.map(|key| config.get(key)?.parse().ok());
+        Self { ms, bytes }
+    }
+
+    /// Whether a record of this age may be gone.
+    pub(crate) fn may_delete(self, age_us: u64) -> bool {
+        self.bytes.is_some() || self.has_expired(age_us)
+    }
+
+    fn has_expired(self, age_us: u64) -> bool {
+        self.ms.is_some_and(|ms| ms <= age_us / 1000)
+    }
+
+    /// Whether a record must still exist, given its age and the number and size of those behind it.
+    pub(super) fn keeps(self, age_us: u64, later_records: u64, value_bytes: usize) -> bool {
+        let later_bytes = later_records * (value_bytes as u64 + RECORD_OVERHEAD_BYTES);
+        !self.has_expired(age_us) && self.bytes.is_none_or(|bytes| later_bytes < bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_old_or_excess_records_may_be_deleted() {
+        let of = |key: &str, value: &str| Retention::of(&[(key.into(), value.into())].into());
+        assert!(!of("retention.ms", "-1").may_delete(u64::MAX));
+        let by_time = of("retention.ms", "2000");
+        assert!(by_time.keeps(1_999_000, 500, 40) && !by_time.keeps(2_000_000, 0, 40));
+        let by_size = of("retention.bytes", "2000");
+        assert!(by_size.keeps(u64::MAX, 9, 40) && !by_size.keeps(0, 10, 40));
+    }
+}

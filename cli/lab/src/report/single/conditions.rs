@@ -1,0 +1,64 @@
+//! The effective conditions of each system, and how they differ.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+
+use super::setup::properties;
+use crate::experiment::Profile;
+use crate::report::charts::ms;
+use crate::report::data::Report;
+use crate::report::page::{Cell, Row, cells, facts, lead, section, table, who};
+use crate::run::Conditions;
+
+pub(super) fn section_of(report: &Report) -> Markup {
+    let systems = &report.systems;
+    if systems.iter().all(|it| it.conditions.is_none()) {
+        return html! {};
+    }
+    let head = cells("Condition", systems.iter().map(|it| Cell::text(who(&it.id, &it.name))));
+    let value = |it: &Option<String>| Cell::text(it.as_deref().unwrap_or("default or unknown"));
+    let rows: Vec<Row> = report
+        .differences
+        .iter()
+        .map(|it| (false, cells(&it.condition, it.values.iter().map(value))))
+        .collect();
+    let body = html! {
+        @if !rows.is_empty() {
+            (lead("The systems ran under different conditions. Any of these may explain a difference in the results."))
+            (table(&head, &rows, None))
+        } @else if systems.len() > 1 {
+            (lead("All systems had the same faults, timeouts and clients."))
+        }
+        @for system in systems {
+            @if let Some(conditions) = &system.conditions {
+                details open[systems.len() == 1] { summary { (system.name) } (list(conditions)) }
+            }
+        }
+    };
+    section("conditions", "Conditions", body)
+}
+
+fn list(conditions: &Conditions) -> Markup {
+    let map = |all: &BTreeMap<String, String>| {
+        properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+    };
+    let mut rows = vec![("Faults", html! { @for it in &conditions.faults { (it) br; } })];
+    for it in &conditions.timeouts {
+        rows.push((&it.purpose, html! { (ms(it.ms.into())) ", " code { (it.setting) } }));
+    }
+    if !conditions.servers.is_empty() {
+        rows.push(("Server settings", map(&conditions.servers)));
+    }
+    let profile = match conditions.profile {
+        Profile::Tuned => "tuned",
+        Profile::Default => "default",
+    };
+    let profile = format!("{profile}. These properties differ from librdkafka's defaults:");
+    rows.extend([
+        ("Client profile", html! { (profile) }),
+        ("Producers", map(&conditions.producer)),
+        ("Consumers", map(&conditions.consumer)),
+    ]);
+    facts(&rows)
+}

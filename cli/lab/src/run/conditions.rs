@@ -1,0 +1,70 @@
+//! The effective conditions under which a system was measured.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::describe::define;
+use crate::client::non_default;
+use crate::experiment::{Experiment, Profile};
+use crate::load::{LoadOptions, settings};
+use crate::system::{System, Timeout};
+
+/// Everything that the lab chose for one system and that affects its results.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Conditions {
+    /// The faults of the experiment, with their times.
+    pub faults: Vec<String>,
+    /// The failure detection timeouts.
+    pub timeouts: Vec<Timeout>,
+    /// The server settings that the lab or the experiment changed.
+    pub servers: BTreeMap<String, String>,
+    /// The size of the workload.
+    pub workload: BTreeMap<String, u32>,
+    /// The base of the client properties.
+    pub profile: Profile,
+    /// The producer properties that differ from librdkafka's defaults.
+    pub producer: BTreeMap<String, String>,
+    /// The consumer properties that differ from librdkafka's defaults.
+    pub consumer: BTreeMap<String, String>,
+    /// Whether the lab enabled TLS and SASL.
+    pub secure: bool,
+}
+
+impl Conditions {
+    pub(super) fn of(system: &dyn System, experiment: &Experiment, options: &LoadOptions) -> Self {
+        let mut faults: Vec<String> =
+            experiment.faults.iter().map(|it| define(it, system.session_ms())).collect();
+        faults.extend(experiment.draw.map(|count| format!("each repeat draws {count} of these")));
+        faults.extend(experiment.turns.then(|| "the faults at switch steps take turns".into()));
+        let load = &experiment.load;
+        let workload = [
+            ("rate", load.rate),
+            ("bytes", load.bytes),
+            ("readers", load.readers),
+            ("members", load.members),
+            ("transaction_ms", load.transaction_ms),
+            ("idle_partitions", experiment.cluster.idle_partitions),
+        ];
+        let servers = system.settings().into_iter().map(|(key, value)| {
+            let value = shown_value(&key, &value).to_owned();
+            (key, value)
+        });
+        Self {
+            faults,
+            timeouts: system.timeouts(),
+            servers: servers.collect(),
+            workload: workload.map(|(key, value)| (key.to_owned(), value)).into(),
+            profile: load.profile,
+            producer: non_default(&settings::of_producers(options)),
+            consumer: non_default(&settings::of_consumers(options)),
+            secure: experiment.cluster.security.is_some(),
+        }
+    }
+}
+
+/// The value of a property, or a placeholder if it is a credential.
+pub(crate) fn shown_value<'a>(key: &str, value: &'a str) -> &'a str {
+    let secrets = ["password", "secret", "passphrase", ".pem", "jaas"];
+    if secrets.iter().any(|word| key.contains(word)) { "(hidden)" } else { value }
+}

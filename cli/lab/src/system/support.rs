@@ -1,0 +1,123 @@
+//! Decides whether a system can run an experiment, before any cluster starts.
+
+use super::{Signal, System, first_signal};
+use crate::experiment::{Act, Experiment, Fault, FaultTarget};
+
+/// The servers of a system, and the faults that it supports.
+#[derive(Debug, Clone, Default)]
+pub struct Capabilities {
+    /// The broker ids.
+    pub brokers: Vec<i32>,
+    /// The number of controllers that the lab can target and that are not brokers.
+    pub controllers: u32,
+    /// The size of the ZooKeeper ensemble.
+    pub zookeepers: u32,
+    /// Whether disk faults can be injected.
+    pub disk_faults: bool,
+    /// The signals for which a cluster description has no command.
+    pub missing_signals: Vec<Signal>,
+}
+
+/// Why a system does not support an experiment's faults; `None` if it does.
+pub fn cannot(system: &dyn System, experiment: &Experiment) -> Option<String> {
+    let has = system.capabilities();
+    experiment.faults.iter().find_map(|fault| {
+        let mut targets = fault.whom.iter().chain(&fault.from);
+        unsupported_action(system, &has, experiment, fault).map(str::to_owned).or_else(|| {
+            targets.find_map(|it| {
+                Some(format!("cannot target {it}: {}", missing_target(&has, experiment, *it)?))
+            })
+        })
+    })
+}
+
+fn unsupported_action(
+    system: &dyn System,
+    has: &Capabilities,
+    experiment: &Experiment,
+    fault: &Fault,
+) -> Option<&'static str> {
+    let act = fault.act;
+    let signal = first_signal(act).or((act == Act::Restart).then_some(Signal::Stop));
+    let lacks = |it| signal == Some(it) && has.missing_signals.contains(&it);
+    let reasons = [
+        (
+            act.is_of_the_network() && system.network().is_none(),
+            "this system does not support network fault injection",
+        ),
+        (
+            act.is_of_the_disk() && !has.disk_faults,
+            "this system does not support disk fault injection",
+        ),
+        (lacks(Signal::Stop), "the cluster description has no `stop` command"),
+        (lacks(Signal::Pause), "the cluster description has no `pause` command"),
+        (
+            fault.during.is_some() && !experiment.switches_the_mode(),
+            "`during` requires a mode switch; add a fault with switch = \"mode\"",
+        ),
+        (
+            matches!(act, Act::Replace | Act::Switch) && system.mode().is_none(),
+            "broker replacement and mode switching are only supported for Janus clusters",
+        ),
+        (
+            act == Act::Replace && experiment.needs_proxies(),
+            "broker replacement cannot be combined with network faults; use separate experiments",
+        ),
+        (
+            matches!(act, Act::Cut(_)) && fault.whom.contains(&FaultTarget::All),
+            "cut = \"all\" leaves no server on the other side; name one side of the partition",
+        ),
+        (
+            has.zookeepers > 1 && affects_ensemble_links(fault),
+            "network faults between ZooKeeper servers are not supported; target brokers and \
+             controllers, whose connections to the ensemble are included",
+        ),
+    ];
+    reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
+}
+
+/// Whether a link of the fault has a ZooKeeper server at both ends. Those links have no proxies.
+fn affects_ensemble_links(fault: &Fault) -> bool {
+    let includes_one = |targets: &[FaultTarget]| {
+        targets.iter().any(|it| {
+            it.is_of_the_ensemble() || matches!(it, FaultTarget::All | FaultTarget::Majority)
+        })
+    };
+    let stays_together =
+        matches!(fault.act, Act::Cut(_)) && fault.whom.contains(&FaultTarget::ZooKeepers);
+    fault.act.is_of_the_network()
+        && includes_one(&fault.whom)
+        && (fault.from.is_empty() || includes_one(&fault.from))
+        && !stays_together
+}
+
+fn missing_target(
+    has: &Capabilities,
+    experiment: &Experiment,
+    target: FaultTarget,
+) -> Option<&'static str> {
+    let load = &experiment.load;
+    let adds_brokers = experiment.faults.iter().any(|it| it.act == Act::Replace);
+    let is_replicated = load.replication_factor.map_or(has.brokers.len() > 1, |it| it > 1);
+    Some(match target {
+        FaultTarget::Leader(index) | FaultTarget::Follower(index)
+            if load.partitions <= index as u32 =>
+        {
+            "the topic has no such partition; increase load.partitions"
+        }
+        FaultTarget::Follower(_) if !is_replicated => "the replication factor is 1",
+        FaultTarget::Broker(id) if !has.brokers.contains(&id) && !adds_brokers => {
+            "this system has no such broker"
+        }
+        FaultTarget::GroupCoordinator if load.members == 0 => "load.members is 0",
+        FaultTarget::TransactionCoordinator if load.transaction_ms == 0 => {
+            "load.transaction_ms is not set"
+        }
+        FaultTarget::StandbyController if has.controllers < 2 => "this system has none",
+        FaultTarget::ZooKeeperFollower if has.zookeepers == 1 => "the ensemble has one server",
+        _ if target.is_of_the_ensemble() && has.zookeepers == 0 => {
+            "this system has no ZooKeeper servers"
+        }
+        _ => return None,
+    })
+}
