@@ -22,6 +22,7 @@ use metadata::features::Build;
 use partition_log::Host;
 use startup::Security;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 
 use self::applier::Applier;
 use self::assembly::{Assembly, assemble};
@@ -97,12 +98,12 @@ pub async fn run(
     tokio::spawn(assembly.isr_changes.run());
     tokio::spawn(assembly.copy_sizes.run());
     tokio::spawn(crate::peer::prefetch_addresses(assembly.peer, broker.membership.images.clone()));
-    let log_tasks = [
-        tokio::spawn(assembly.maintenance.run()),
-        tokio::spawn(assembly.cleaner.run()),
-        tokio::spawn(assembly.repairer.run()),
-        tokio::spawn(assembly.scrubber.run()),
-    ];
+    // Every return aborts these tasks before it unlocks the log directories.
+    let mut log_tasks = JoinSet::new();
+    log_tasks.spawn(assembly.maintenance.run());
+    log_tasks.spawn(assembly.cleaner.run());
+    log_tasks.spawn(assembly.repairer.run());
+    log_tasks.spawn(assembly.scrubber.run());
     tokio::spawn(assembly.checkpoint.clone().run(broker.membership.images.clone()));
     tokio::spawn(disks::spare_failed(broker.replicas.clone(), assembly.checkpoint.clone()));
     let observer = Arc::new(Observer::new(broker.clone()));
@@ -139,7 +140,7 @@ pub async fn run(
         }
     }
     controlled_shutdown(&broker).await;
-    log_tasks.iter().for_each(tokio::task::JoinHandle::abort);
+    log_tasks.abort_all();
     assembly.checkpoint.flush(&broker.membership.images).await;
     close(&broker).await?;
     drop((membership, storage));

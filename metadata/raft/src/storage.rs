@@ -56,7 +56,11 @@ impl BlockingWork {
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         match self {
-            Self::OnThreads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?,
+            Self::OnThreads => match tokio::task::spawn_blocking(work).await {
+                // The runtime is shutting down, and is about to drop the calling task.
+                Err(error) if error.is_cancelled() => std::future::pending().await,
+                finished => finished.map_err(io::Error::other)?,
+            },
             Self::InPlace => work(),
         }
     }
@@ -108,6 +112,25 @@ mod tests {
         assert_eq!(storage.get("vote").unwrap(), Some(vec![2]));
         assert_eq!(storage.get("purged").unwrap(), Some(vec![4]));
         storage.close().await;
+    }
+
+    #[test]
+    fn a_runtime_shutdown_is_not_a_storage_error() {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let (start, started) = std::sync::mpsc::channel();
+        let (resume, resumed) = std::sync::mpsc::channel();
+        let (finish, finished) = std::sync::mpsc::channel();
+        runtime.spawn(async move {
+            start.send(()).unwrap();
+            resumed.recv().unwrap();
+            let result = BlockingWork::OnThreads.run(|| Ok(())).await;
+            finish.send(result).unwrap();
+        });
+        started.recv().unwrap();
+        runtime.shutdown_background();
+        resume.send(()).unwrap();
+        finished.recv().expect_err("the task must be dropped without a result");
     }
 
     #[tokio::test]
