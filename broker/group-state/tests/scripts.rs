@@ -30,6 +30,8 @@ use uuid::Uuid;
 test_each_file::test_each_path! { in "broker/group-state/tests/scripts" => run_script }
 
 fn run_script(path: &Path) {
+    // The macro embeds an absolute path, which is wrong if another clone built this test.
+    let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut ScriptRunner::new(), path).unwrap();
 }
 

@@ -40,6 +40,8 @@ fn run_script(path: &Path) {
     let mut runner = Runner::default();
     runner.cluster.features.insert("transaction.version".into(), 2);
     runner.reload().unwrap();
+    // The macro embeds an absolute path, which is wrong if another clone built this test.
+    let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut runner, path).unwrap();
 }
 
