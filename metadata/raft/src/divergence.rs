@@ -58,7 +58,7 @@ impl DivergenceCheck {
         Err(status)
     }
 
-    /// Why the leader of the current term was rejected, if it was.
+    /// How the current raft leader's log diverges from this voter's committed entries, if it does.
     pub(crate) fn conflict(&self) -> Option<Conflict> {
         let current = self.raft.metrics().borrow_watched().current_term;
         let rejected = self.rejected.lock().unwrap_or_else(PoisonError::into_inner).clone();

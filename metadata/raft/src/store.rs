@@ -221,7 +221,7 @@ impl RaftStore {
         (state.offset, state.image.clone())
     }
 
-    /// Why this controller rejects the entries of the current leader, if it does.
+    /// How the raft leader's log diverges from this controller's committed entries, if it does.
     pub fn divergence(&self) -> Option<Conflict> {
         self.service.divergence.conflict()
     }

@@ -257,7 +257,7 @@ fn append_a_phantom(history: &mut History, random: &mut StdRng) {
     records_of(history, key).last().unwrap().push((RECORDS_PER_KEY, 7_777_777));
 }
 
-/// A second member of a group continues `distance` records after the position of the first.
+/// After a rebalance, a partition's new consumer starts `distance` offsets after the old one's position.
 fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
     let (key, offset) = anywhere(random);
     for (member, offsets) in [(60, 0..offset), (61, offset + distance..RECORDS_PER_KEY)] {

@@ -146,6 +146,13 @@ pub struct Limits {
     pub admin_gap_ms: Option<u32>,
 }
 
+impl Limits {
+    /// The limit that applies to the consumer group.
+    pub(crate) fn effective_group_gap_ms(&self) -> Option<u32> {
+        self.group_gap_ms.or(self.read_gap_ms)
+    }
+}
+
 impl Default for Cluster {
     fn default() -> Self {
         Self {

@@ -21,7 +21,7 @@ impl Retention {
         Self { ms, bytes }
     }
 
-    /// Whether a record of this age may be gone.
+    /// Whether `retention.ms` or `retention.bytes` may have deleted a record of this age.
     pub(crate) fn may_delete(self, age_us: u64) -> bool {
         self.bytes.is_some() || self.has_expired(age_us)
     }

@@ -217,7 +217,7 @@ impl Injector<'_> {
         let targets = Targets { system: self.system, topic: self.topic };
         let meant = targets.all(&fault.whom, &mut self.random).await?;
         let running = targets.running()?;
-        // A server that another fault keeps down is a target too, because that fault may end first.
+        // Include servers that an overlapping fault has stopped, because that fault may end first.
         let is_target = |id: &ServerId| running.contains(id) || self.process(*id) == Process::Down;
         let servers: Vec<ServerId> = meant.iter().copied().filter(is_target).collect();
         let from = targets.all(&fault.from, &mut self.random).await?;
@@ -335,7 +335,7 @@ impl Injector<'_> {
                 self.set_disks(&injected.servers)?;
                 let mut idle = injected.servers.clone();
                 idle.retain(|id| !self.disk_accesses.contains(&(number, *id)));
-                // Only brokers are certain to write under the workload.
+                // Every broker must have written. Controllers and ZooKeeper servers may stay idle.
                 if idle == injected.servers || idle.iter().any(|id| id.role == Role::Broker) {
                     let why = format!("nothing was written to the disk of {}", names(&idle));
                     injected.without_effect.get_or_insert(why);

@@ -30,7 +30,7 @@ impl Weighing<'_> {
             |it: &Anomaly| it.kind == "duplicated" && self.guarantee == Guarantee::AtLeastOnce;
         let mut broken: Vec<String> =
             self.anomalies.iter().filter(|it| !is_permitted(it)).map(reason).collect();
-        let group_limit_ms = self.limits.group_gap_ms.or(self.limits.read_gap_ms);
+        let group_limit_ms = self.limits.effective_group_gap_ms();
         for (what, gap_ms, limit_ms) in [
             ("writes", self.gaps.write_ms, self.limits.write_gap_ms),
             ("reads", self.gaps.read_ms, self.limits.read_gap_ms),

@@ -71,7 +71,7 @@ impl Single<'_> {
         let limit = match measure {
             Measure::Writes => limits.write_gap_ms,
             Measure::Reads => limits.read_gap_ms,
-            Measure::Group => limits.group_gap_ms.or(limits.read_gap_ms),
+            Measure::Group => limits.effective_group_gap_ms(),
             Measure::Admin => limits.admin_gap_ms,
         };
         let scale = if figures::needs_log(&systems) { ", log scale" } else { "" };
