@@ -75,6 +75,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 async fn run(server: &Server) -> Result<(), Failure> {
+    recorder::record(recorder::Event::Started);
     let settings = &server.settings;
     settings.warnings().iter().for_each(|warning| warn!("{warning}"));
     let security = Security::load(Role::Controller, server).map_err(Failure::configuration)?;

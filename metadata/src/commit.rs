@@ -19,6 +19,12 @@ pub struct ControllerEpoch {
     pub term: u64,
 }
 
+impl From<ControllerEpoch> for recorder::Epoch {
+    fn from(ControllerEpoch { generation, term }: ControllerEpoch) -> Self {
+        Self { generation, term }
+    }
+}
+
 impl fmt::Display for ControllerEpoch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.generation, self.term)

@@ -1,111 +1,107 @@
-//! The last milestones of this process, for whoever wants to know where the time of an outage went.
-//!
-//! A fixed number is kept; an older one makes room for a newer one. `/events` shows them as JSON, oldest first:
+//! The HTTP views of the flight recorder: `/recorder`, and the summary at `/events`.
 //!
 //! ```json
 //! [{"event":"suspected","of":"broker 2","unix_us":1766000000123456,"age_us":5012}]
 //! ```
-//!
-//! `age_us` is measured by the monotonic clock; `unix_us` compares the events of several processes.
 
-use std::collections::VecDeque;
-use std::fmt::Display;
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use recorder::{Cursor, Event, Page};
+use serde_json::{Value, json};
 
-/// More than an outage has, and small enough to keep for good.
+/// The maximum number of entries at `/events`.
 const KEPT: usize = 256;
 
-/// What an outage consists of, in order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Milestone {
-    /// The active controller takes a broker for dead, or another controller the active one.
-    Suspected,
-    /// This controller is the active one.
-    Elected,
-    /// It knows the metadata.
-    Loaded,
-    /// It has chosen what becomes of brokers and their partitions.
-    Decided,
-    /// That is certain to last.
-    Committed,
-    /// This broker knows that it leads other partitions than before.
-    Applied,
+/// The parameters of `/recorder`.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Query<'a> {
+    pub cursor: Cursor,
+    pub topic: Option<&'a str>,
 }
 
-impl Milestone {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Suspected => "suspected",
-            Self::Elected => "elected",
-            Self::Loaded => "loaded",
-            Self::Decided => "decided",
-            Self::Committed => "committed",
-            Self::Applied => "applied",
+impl<'a> Query<'a> {
+    pub(crate) const USAGE: &'static str =
+        "the parameters are process=NUMBER, after=NUMBER and topic=NAME\n";
+
+    /// No character of a topic name needs percent-encoding.
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
+        let mut query = Self::default();
+        for parameter in text.split_terminator('&') {
+            match parameter.split_once('=')? {
+                ("process", value) => query.cursor.process = value.parse().ok()?,
+                ("after", value) => query.cursor.after = value.parse().ok()?,
+                ("topic", value) => query.topic = Some(value),
+                _ => return None,
+            }
+        }
+        Some(query)
+    }
+}
+
+/// The newest failover steps, oldest first.
+pub(crate) fn summary(page: &Page) -> Value {
+    let mut steps = Vec::new();
+    for entry in &page.events {
+        let mut add = |event: &str, of: String, earlier_us: u64| {
+            let age_us = page.uptime_us.saturating_sub(entry.uptime_us) + earlier_us;
+            let unix_us = entry.unix_us.saturating_sub(earlier_us);
+            steps.push(json!({ "event": event, "of": of, "unix_us": unix_us, "age_us": age_us }));
+        };
+        match &entry.event {
+            Event::BrokerFailed { broker, .. } => add("suspected", format!("broker {broker}"), 0),
+            Event::ControllerLost { controller } => {
+                add("suspected", format!("controller {controller}"), 0)
+            }
+            Event::Elected { epoch } => add("elected", format!("epoch {epoch}"), 0),
+            Event::Loaded { position, .. } => {
+                add("loaded", format!("offset {}", position.offset), 0)
+            }
+            Event::Committed { position, commit_us, changes_brokers: true, .. } => {
+                add("decided", format!("offset {}", position.offset), *commit_us);
+                add("committed", format!("offset {}", position.offset), 0);
+            }
+            Event::MetadataApplied { leading: leading @ 1.., .. } => {
+                add("applied", format!("{leading} partitions to lead"), 0);
+            }
+            _ => {}
         }
     }
-}
-
-struct Event {
-    milestone: Milestone,
-    of: String,
-    at: Instant,
-    unix: Duration,
-}
-
-/// One ring for the whole process, like the log.
-static EVENTS: Mutex<VecDeque<Event>> = Mutex::new(VecDeque::new());
-
-/// A milestone is reached now. `of` says whose, or which.
-pub fn note(milestone: Milestone, of: impl Display) {
-    note_earlier(milestone, of, Duration::ZERO);
-}
-
-/// It was reached some time ago.
-pub fn note_earlier(milestone: Milestone, of: impl Display, ago: Duration) {
-    let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = Instant::now();
-    let (at, unix) = (now.checked_sub(ago).unwrap_or(now), unix.saturating_sub(ago));
-    let event = Event { milestone, of: of.to_string(), at, unix };
-    let mut events = EVENTS.lock().unwrap_or_else(PoisonError::into_inner);
-    if events.len() == KEPT {
-        events.pop_front();
-    }
-    events.push_back(event);
-}
-
-/// All that are kept, as JSON.
-pub(crate) fn page() -> String {
-    let events = EVENTS.lock().unwrap_or_else(PoisonError::into_inner);
-    let events = events.iter().map(|event| {
-        serde_json::json!({
-            "event": event.milestone.name(),
-            "of": event.of,
-            "unix_us": event.unix.as_micros() as u64,
-            "age_us": event.at.elapsed().as_micros() as u64,
-        })
-    });
-    serde_json::Value::Array(events.collect()).to_string()
+    steps.split_off(steps.len().saturating_sub(KEPT)).into()
 }
 
 #[cfg(test)]
 mod tests {
+    use recorder::{Position, Scope};
+
     use super::*;
 
     #[test]
     fn the_newest_are_kept_in_order() {
-        for number in 0..KEPT + 2 {
-            note(Milestone::Committed, number);
+        for controller in 0..KEPT as i32 + 1 {
+            recorder::record(Event::ControllerLost { controller });
         }
-        note_earlier(Milestone::Decided, "a second ago", Duration::from_secs(1));
-        let events: serde_json::Value = serde_json::from_str(&page()).unwrap();
+        recorder::record(Event::Committed {
+            position: Position::default(),
+            causes: Vec::new(),
+            records: 1,
+            decide_us: 0,
+            commit_us: 60_000_000,
+            changes_brokers: true,
+        });
+        let events = summary(&recorder::read(Cursor::default(), &[Scope::Cluster]));
         let events = events.as_array().unwrap();
-        let last = &events[KEPT - 1];
+        let decided = &events[KEPT - 2];
         assert_eq!(
-            (events.len(), &events[0]["of"], &last["event"]),
-            (KEPT, &"3".into(), &"decided".into())
+            (events.len(), &events[0]["of"], &decided["event"]),
+            (KEPT, &"controller 3".into(), &"decided".into())
         );
-        assert!(last["age_us"].as_u64() >= Some(1_000_000));
-        assert!(last["unix_us"].as_u64() < events[KEPT - 2]["unix_us"].as_u64());
+        assert!(decided["age_us"].as_u64() >= Some(60_000_000));
+        assert!(decided["unix_us"].as_u64() < events[KEPT - 3]["unix_us"].as_u64());
+    }
+
+    #[test]
+    fn a_query_with_an_unknown_or_malformed_parameter_is_rejected() {
+        let expected = Query { cursor: Cursor { process: 7, after: 2 }, topic: Some("a") };
+        assert_eq!(Query::parse("process=7&after=2&topic=a"), Some(expected));
+        assert_eq!(Query::parse(""), Some(Query::default()));
+        assert_eq!(["after=-1", "after", "since=1"].map(Query::parse), [None, None, None]);
     }
 }

@@ -1,4 +1,4 @@
-//! Serves `/metrics`, `/events`, `/healthz`, `/readyz`, `/in-sync` and `/can-stop` over HTTP/1.1.
+//! Serves `/metrics`, `/recorder`, `/events`, `/healthz`, `/readyz`, `/in-sync` and `/can-stop` over HTTP/1.1.
 //!
 //! The number of connections, the request size and the duration of an exchange are bounded. A connection is
 //! closed after one response. New connections evict silent ones, and health probes never wait for scrapes.
@@ -19,6 +19,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use recorder::{Cursor, ReplicaSample, Scope};
 use tls::{Handshake, Handshakes};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
@@ -51,6 +52,11 @@ pub trait Observed: Send + Sync + 'static {
 
     /// Whether it can stop without an outage, or why not. `allow_downtime` exempts what has no redundancy.
     fn can_stop(&self, allow_downtime: bool) -> Check;
+
+    /// The current offsets of a bounded number of this server's replicas of a topic. Never blocks.
+    fn sample(&self, _topic: &str) -> Vec<ReplicaSample> {
+        Vec::new()
+    }
 
     /// Writes all metrics. Runs on a thread that may block, once at a time.
     fn measure(&self, page: &mut Page);
@@ -143,14 +149,11 @@ struct Site {
 }
 
 fn router(observed: Arc<dyn Observed>, extra_metrics: Measure) -> Router {
-    let not_found =
-        "not found; available paths: /metrics, /events, /healthz, /readyz, /in-sync, /can-stop\n";
+    let not_found = "not found; available paths: /metrics, /events, /healthz, /readyz, /in-sync, /can-stop, /recorder\n";
     Router::new()
         .route("/metrics", get(metrics))
-        .route(
-            "/events",
-            get(async || ([(CONTENT_TYPE, "application/json")], events::page() + "\n")),
-        )
+        .route("/events", get(event_summary))
+        .route("/recorder", get(recorded_events))
         .route("/healthz", get("ok\n"))
         .route("/readyz", get(readiness))
         .route("/in-sync", get(in_sync))
@@ -174,6 +177,23 @@ async fn metrics(State(Site { observed, extra_metrics, scraping }): State<Site>)
         }
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
+}
+
+async fn event_summary() -> Response {
+    json(events::summary(&recorder::read(Cursor::default(), &[Scope::Cluster])).to_string())
+}
+
+async fn recorded_events(State(site): State<Site>, uri: Uri) -> Response {
+    let Some(query) = events::Query::parse(uri.query().unwrap_or_default()) else {
+        return (StatusCode::BAD_REQUEST, events::Query::USAGE).into_response();
+    };
+    let mut page = recorder::read(query.cursor, &Scope::ALL);
+    page.replicas = query.topic.map(|it| site.observed.sample(it)).unwrap_or_default();
+    json(serde_json::to_string(&page).expect("plain data is valid JSON"))
+}
+
+fn json(body: String) -> Response {
+    ([(CONTENT_TYPE, "application/json")], body + "\n").into_response()
 }
 
 async fn readiness(State(site): State<Site>) -> (StatusCode, String) {

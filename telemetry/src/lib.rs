@@ -4,7 +4,7 @@
 //!  request path --> Counter, Histogram (relaxed atomics) --+
 //!  images, replicas, the process itself (read at a scrape) --> Page --> http: /metrics
 //!                                       Observed::ready -----------------> http: /readyz, /healthz
-//!  milestones of an outage --> events (the last ones) ------------------> http: /events
+//!  the crate `recorder` ------------------------------------> events --> http: /recorder, /events
 //!  tracing --> logging (text or JSON) --> stderr, or rotation (files of a bounded size and number)
 //! ```
 //!
@@ -12,7 +12,7 @@
 //! that its dashboards and alerts work unchanged. Read `page`, `histogram`, `http`, `logging`.
 
 mod build;
-pub mod events;
+mod events;
 mod histogram;
 mod http;
 mod log_limit;

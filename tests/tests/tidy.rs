@@ -9,8 +9,17 @@ use std::process::Command;
 const MAY_USE_ALL: [&str; 4] = ["tests", "fuzz", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 8] =
-    ["atomic-file", "authentication", "mutants", "procinfo", "resolver", "security", "text", "tls"];
+const USABLE_BY_ALL: [&str; 9] = [
+    "atomic-file",
+    "authentication",
+    "mutants",
+    "procinfo",
+    "recorder",
+    "resolver",
+    "security",
+    "text",
+    "tls",
+];
 
 /// What each other crate may use of the others.
 ///
@@ -36,6 +45,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("text", &[]),
     ("disk-faults", &[]),
     ("procinfo", &[]),
+    ("recorder", &[]),
     ("telemetry", &[]),
     ("startup", &["config", "grpc", "telemetry"]),
     ("planner", &[]),
@@ -90,7 +100,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("cluster", &["strays", "client", "config", "grpc", "kafka", "metadata"]),
     ("container", &["client", "config", "kafka"]),
     ("history", &[]),
-    ("lab", &["client", "cluster", "history", "kafka"]),
+    ("critical-path", &[]),
+    ("lab", &["client", "cluster", "critical-path", "history", "kafka"]),
     ("console", &["client", "cluster", "kafka", "records"]),
     ("demo", &["client", "lab"]),
     ("bench", &["client", "cluster", "kafka", "lab", "records"]),
@@ -247,6 +258,7 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
         "std::thread",
         "rand",
         "Uuid::new_v4",
+        "recorder::record",
     ];
     let manifests = files().filter(|file| file.ends_with("-state/Cargo.toml"));
     let state_crates: Vec<String> = manifests.map(|it| it.replace("Cargo.toml", "src/")).collect();

@@ -154,6 +154,7 @@ impl Throttled for FetchResponse {
 impl Throttled for DescribeQuorumResponse {}
 impl Throttled for SaslAuthenticateResponse {}
 impl Throttled for SaslHandshakeResponse {}
+impl Throttled for kafka::events::EventsResponse {}
 impl Throttled for strays::StraysResponse {}
 impl Throttled for WriteTxnMarkersResponse {}
 

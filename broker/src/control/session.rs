@@ -178,6 +178,13 @@ impl Session {
             if self.updates.is_closed() || matches!(reason, Disconnect::Stopping) {
                 return Ok(());
             }
+            if served {
+                let reason = match &reason {
+                    Disconnect::Status(_) => "the connection failed".into(),
+                    reason => reason.to_string(),
+                };
+                recorder::record(recorder::Event::ControllerDisconnected { reason });
+            }
             match &reason {
                 Disconnect::RegistrationRejected(error) => {
                     if !retry.rejected(error, monotonic_ms(), self.options.registration_timeout_ms)
@@ -236,6 +243,7 @@ impl Session {
         let opened = tokio::time::timeout(CALL_TIMEOUT, client.watch(watch)).await;
         let mut stream =
             opened.map_err(|_| tonic::Status::deadline_exceeded("watch"))??.into_inner();
+        recorder::record(recorder::Event::ControllerConnected);
         self.active.send_replace(Some(client.clone()));
 
         self.received.begin();

@@ -117,7 +117,8 @@ impl Controller {
         requester: &Requester,
         deadline: Duration,
     ) -> Result<Vec<Outcome>, SubmitError> {
-        let deadline = Instant::now() + deadline;
+        let received = Instant::now();
+        let deadline = received + deadline;
         let mut outcomes = Vec::with_capacity(commands.len());
         let encoded = commands.iter().map(|it| Bytes::from(codec::encode_command(it)));
         for encoded in calls(encoded) {
@@ -127,6 +128,12 @@ impl Controller {
                     .map_err(|_| SubmitError::TimedOut)??;
             outcomes.extend(call_outcomes);
             timeout_at(deadline, self.images.wait_for(epoch, offset)).await.ok();
+            if requester.forwarded.is_some() {
+                recorder::record(recorder::Event::RequestForwarded {
+                    position: recorder::Position { epoch: epoch.into(), offset },
+                    took_us: received.elapsed().as_micros() as u64,
+                });
+            }
         }
         Ok(outcomes)
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use group_state::request::{FetchOffsets, ListGroups};
 use group_state::{Name, Reply, Request, State};
+use recorder::ReplicaSample;
 use telemetry::{Check, Kind, Observed, Page, Process};
 use tokio::time::timeout;
 
@@ -24,6 +25,8 @@ use crate::limits::MEASURED_GROUPS;
 
 /// How long a scrape waits for the group coordinators.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);
+/// `/recorder` reports the offsets of this many partitions of a topic.
+const SAMPLED_PARTITIONS: i32 = 32;
 
 /// The broker's implementation of the metrics and health endpoints.
 pub struct Observer {
@@ -88,6 +91,13 @@ impl Observed for Observer {
             it.leader.is_some() && !it.isr.contains(&me) && !it.adding_replicas.contains(&me)
         });
         behind.next().map_or(Ok(()), |it| Err(format!("not in the ISR of {}", it.id)))
+    }
+
+    fn sample(&self, topic: &str) -> Vec<ReplicaSample> {
+        let image = self.broker.image();
+        let Some(topic) = image.topics.get(topic) else { return Vec::new() };
+        let sample = |index| self.broker.replicas.find(topic.id, index).ok()?.sample();
+        (0..SAMPLED_PARTITIONS).filter_map(sample).collect()
     }
 
     fn measure(&self, page: &mut Page) {

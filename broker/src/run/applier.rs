@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use metadata::{ClusterImage, Record};
+use recorder::{Event, Position};
 use tokio::sync::mpsc;
 
 use super::config_warnings::ConfigWarnings;
@@ -66,6 +67,8 @@ impl Applier {
             deletion_proofs: &deletion_proofs,
         };
         broker.replicas.logs().disposer().learn(&published.image, &records, &evidence);
+        let position = Position { epoch: published.epoch.into(), offset: published.offset };
+        let applied = super::changes::trace(broker, &known, &records, position);
         let states = broker.replicas.apply(&published.image, &records).await;
         self.count_isr_changes(&known, &records);
         if broker.options.authorizer.is_none()
@@ -82,6 +85,7 @@ impl Applier {
             }
         }
         broker.membership.images.publish(published);
+        applied.into_iter().for_each(recorder::record);
         broker.replicas.published(&broker.image(), states);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {
             broker.groups.topics_deleted();
@@ -120,6 +124,7 @@ impl Applier {
         replicas.recovered(&image);
         let (count, topics) = (replicas.all().len(), image.topics.len());
         tracing::info!("recovered: {count} replicas of {topics} topics");
+        recorder::record(Event::LogsRecovered { replicas: count });
         tokio::spawn(watch_halted(replicas.clone(), self.broker.membership.images.clone()));
         tokio::spawn(super::disks::run(replicas.clone(), self.broker.membership.clone()));
     }

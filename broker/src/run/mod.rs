@@ -2,6 +2,7 @@
 
 mod applier;
 mod assembly;
+mod changes;
 mod config_warnings;
 mod coordinators;
 mod disks;
@@ -69,6 +70,7 @@ pub async fn run(
     host: Host,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
+    recorder::record(recorder::Event::Started);
     tracing::info!("starting broker {}, version {build}", config.settings.node_id());
     config.settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     let security = Security::load(Role::Broker, &config).map_err(configuration)?;

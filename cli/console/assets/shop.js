@@ -33,7 +33,7 @@ function breakIt(view) {
   const network = (fault, id, word) => act(word, { change: 'fault', fault, server: { role: 'broker', id } }, word);
   return section('break', 'Inject a fault', h('div', { class: 'acts' },
     row(leader && act('Kill the leader', { change: 'fault', fault: 'kill', server: { role: 'broker', id: leader.id } }), 'Kills the broker that leads the most partitions.', steps || ago(/^Broker \d+ lost/)),
-    mayCut && row(cut ? network('heal', cut.id, 'Restore the network') : leader && network('cut', leader.id, 'Partition the network'), 'Isolates the broker that leads the most partitions from the other servers. It keeps running, but no event may be duplicated.', cut && `Broker ${cut.id} is isolated.`),
+    mayCut && row(cut ? network('heal', cut.id, 'Restore the network') : leader && network('cut', leader.id, 'Partition the network'), 'Isolates the broker that leads the most partitions from the other servers. It keeps running, but no event may be duplicated.', cut ? `Broker ${cut.id} is isolated.` : ago(/^Broker \d+ lost: its session expired/)),
     row(controller != null && act('Kill the controller', { change: 'fault', fault: 'kill', server: { role: 'controller', id: controller } }), 'Kills the active controller, which elects new leaders when a broker fails.', ago(/^Controller \d+ is active/)),
     row(act(`Switch to ${other === 'raft' ? 'raft' : 'ZooKeeper'}`, { change: 'switch_mode', to: other }), 'Migrates the cluster metadata to the other coordination mode without downtime.', ago(/^The cluster switched/))));
 }

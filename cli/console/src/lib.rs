@@ -30,6 +30,7 @@ mod mode;
 mod observe;
 mod outage;
 mod read;
+mod recorded;
 mod serve;
 mod settings;
 mod top;

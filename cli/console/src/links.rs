@@ -126,6 +126,12 @@ impl AnyLink {
         }
     }
 
+    /// Asks the next broker first from now on.
+    pub(crate) fn rotate(&mut self) {
+        let first = self.links.len().min(1);
+        self.links.rotate_left(first);
+    }
+
     /// Asks fenced brokers last, because their metadata may be stale.
     pub(crate) fn prefer_unfenced(&mut self, layout: &Layout) {
         self.links.sort_by_key(|link| layout.brokers.values().all(|it| it.address != link.address));

@@ -11,6 +11,8 @@ use anyhow::Result;
 use client::{Bootstrap, ClientError, Disks, Isolation, LATEST};
 use cluster::{LocalCluster, Probe, ServerId};
 use futures::future::join_all;
+use kafka::ErrorCode;
+use kafka::events::EventsRequest;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
 use kafka::messages::{ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
@@ -42,6 +44,9 @@ const KNOCK_INTERVAL: Duration = Duration::from_millis(200);
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(2);
 /// A secured listener reports a connection that is silent for `janus.handshake.timeout.ms` as a failed login.
 const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
+const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
+/// The backoff for a cluster that does not serve events to this user.
+const EVENTS_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of groups monitored per coordinator.
 const GROUPS_MAX: usize = 500;
 /// A health check reads all metadata, so the pause between two checks grows with it: 10 s at 100,000 partitions.
@@ -109,6 +114,7 @@ impl Observer {
     pub async fn run(self: &Arc<Self>) {
         tokio::join!(
             self.describe(),
+            self.read_events(),
             self.feel(),
             self.measure(),
             self.weigh(),
@@ -182,6 +188,34 @@ impl Observer {
                 false => rest(took, Duration::from_millis(200)),
             };
             let _ = tokio::time::timeout(rest, self.alarm.notified()).await;
+        }
+    }
+
+    /// Polls the active controller's flight recorder.
+    async fn read_events(&self) {
+        let mut links = AnyLink::new(&self.bootstrap, ANSWER_TIMEOUT);
+        let mut pause = EVENTS_INTERVAL;
+        loop {
+            links.follow(&self.known().layout);
+            let cursor = self.known().recorded.cursor();
+            let request = EventsRequest {
+                process: cursor.process.cast_signed(),
+                after: cursor.after.cast_signed(),
+            };
+            let response = links.call(&request).await.ok();
+            let response =
+                response.filter(|it| it.error_code != ErrorCode::ClusterAuthorizationFailed.code());
+            let is_unsupported = response.is_none() && self.known().silence.is_none();
+            pause =
+                if is_unsupported { EVENTS_BACKOFF_MAX.min(pause * 2) } else { EVENTS_INTERVAL };
+            match response
+                .and_then(|it| Some((it.controller_id, serde_json::from_slice(&it.page).ok()?)))
+            {
+                Some((controller, page)) => self.hear(Observation::Events(controller, page)),
+                // This broker may be the one that is isolated.
+                None => links.rotate(),
+            }
+            tokio::time::sleep(pause).await;
         }
     }
 

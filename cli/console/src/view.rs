@@ -17,7 +17,6 @@ use crate::watch::{BrokerState, ControllerState, Event, Group, Watch};
 const MAP_PARTITIONS_MAX: usize = 240;
 const MAP_REPLICAS_MAX: usize = 3_000;
 const TOPICS_MAX: usize = 30;
-const EVENTS_SHOWN: usize = 20;
 /// The groups shown per topic.
 const GROUPS_MAX: usize = 5;
 
@@ -206,7 +205,7 @@ impl Watch {
             map: self.map(&brokers, outage),
             topics: self.topic_rows(""),
             topics_all: self.layout.topics.len(),
-            events: self.events.iter().take(EVENTS_SHOWN).cloned().collect(),
+            events: self.events.iter().cloned().collect(),
             brokers,
             shop: None,
         }

@@ -12,8 +12,11 @@ use serde_json::Value;
 use crate::flow::{Flow, Progress, STEPS_MAX};
 use crate::layout::{Layout, TopicPartition};
 use crate::outage::Outage;
+use crate::recorded::Recorded;
 
 const EVENTS_MAX: usize = 200;
+/// If the recorder cannot be read for this long, failovers are listed as polling finds them.
+const RECORDER_TIMEOUT_MS: u64 = 10_000;
 /// How long an outage stays visible after it has ended.
 const REMEMBERED_MS: u64 = 60_000;
 /// Leadership that a broker lost this shortly before it went down counts towards the same outage: the metadata may show
@@ -44,6 +47,8 @@ pub(crate) enum Observation {
     Groups(BTreeMap<String, Committed>),
     /// The result of a health check.
     Status(Result<Arc<Status>, String>),
+    /// New events of the active controller with this id.
+    Events(i32, recorder::Page),
 }
 
 /// A consumer group as it was listed.
@@ -147,7 +152,11 @@ pub(crate) struct Watch {
     pub outages: BTreeMap<i32, Outage>,
     /// Each partition's previous leader, and when it lost leadership.
     led_before: BTreeMap<TopicPartition, (i32, u64)>,
+    /// The newest first.
     pub events: VecDeque<Event>,
+    pub recorded: Recorded,
+    /// When the recorder was last read.
+    recorded_at_ms: Option<u64>,
 }
 
 impl Watch {
@@ -182,6 +191,13 @@ impl Watch {
                 false
             }
             Observation::Status(status) => self.hear_status(now_ms, status),
+            Observation::Events(controller, page) => {
+                self.recorded_at_ms = Some(now_ms);
+                let lines = self.recorded.read(now_ms, controller, page);
+                let is_new = !lines.is_empty();
+                lines.into_iter().for_each(|(at_ms, bad, text)| self.tell(at_ms, bad, text));
+                is_new
+            }
         }
     }
 
@@ -216,9 +232,17 @@ impl Watch {
         self.outages.values().flat_map(|it| it.urgent(now_ms)).cloned().collect()
     }
 
-    fn tell(&mut self, now_ms: u64, bad: bool, text: impl Into<String>) {
-        self.events.push_front(Event { at_ms: now_ms, text: text.into(), bad });
+    fn tell(&mut self, at_ms: u64, bad: bool, text: impl Into<String>) {
+        let index = self.events.partition_point(|it| at_ms < it.at_ms);
+        self.events.insert(index, Event { at_ms, text: text.into(), bad });
         self.events.truncate(EVENTS_MAX);
+    }
+
+    /// Lists a change that polling found, unless the recorder reports such changes.
+    fn tell_polled(&mut self, now_ms: u64, bad: bool, text: String) {
+        if self.recorded_at_ms.is_none_or(|it| it + RECORDER_TIMEOUT_MS < now_ms) {
+            self.tell(now_ms, bad, text);
+        }
     }
 
     fn lose(&mut self, now_ms: u64, broker: i32) {
@@ -230,7 +254,7 @@ impl Watch {
                 led => format!("; it was the leader of {}", count(led, "partition")),
             };
             self.outages.insert(broker, outage);
-            self.tell(now_ms, true, format!("Broker {broker} lost{led}"));
+            self.tell_polled(now_ms, true, format!("Broker {broker} lost{led}"));
         }
     }
 
@@ -285,7 +309,7 @@ impl Watch {
         }
         for broker in new.brokers.keys().filter(|id| !old.brokers.contains_key(id)) {
             if !self.outages.contains_key(broker) {
-                self.tell(now_ms, false, format!("Broker {broker} joined"));
+                self.tell_polled(now_ms, false, format!("Broker {broker} joined"));
             }
         }
         for (name, topic) in new.topics.iter().filter(|(name, _)| !old.topics.contains_key(*name)) {
@@ -317,7 +341,11 @@ impl Watch {
         }
         if orphans > 0 {
             let have = if orphans == 1 { "has" } else { "have" };
-            self.tell(now_ms, true, format!("{} {have} no leader", count(orphans, "partition")));
+            self.tell_polled(
+                now_ms,
+                true,
+                format!("{} {have} no leader", count(orphans, "partition")),
+            );
         }
         for (from, (moved, to)) in moves {
             let to: Vec<i32> = to.into_iter().collect();
@@ -325,7 +353,7 @@ impl Watch {
 
             let partitions = count(moved, "partition");
             let from = from.map(|it| format!(" from broker {it}")).unwrap_or_default();
-            self.tell(now_ms, false, format!("{leaders} took over {partitions}{from}"));
+            self.tell_polled(now_ms, false, format!("{leaders} took over {partitions}{from}"));
         }
     }
 
@@ -333,19 +361,20 @@ impl Watch {
         let serving: BTreeSet<i32> = self.layout.brokers.keys().copied().collect();
         let serving: BTreeSet<i32> =
             serving.into_iter().filter(|id| self.state(*id) == BrokerState::Running).collect();
-        let mut news = Vec::new();
+        let (mut returns, mut news) = (Vec::new(), Vec::new());
         for outage in self.outages.values_mut().filter(|it| it.in_sync_ms.is_none()) {
             let was_back = outage.back_ms.is_some();
             outage.see_layout(now_ms, &self.layout, serving.contains(&outage.broker));
             let (broker, away) = (outage.broker, now_ms.saturating_sub(outage.at_ms));
             if !was_back && outage.back_ms.is_some() {
                 let away = client::words::duration(away);
-                news.push(format!("Broker {broker} is back after {away}"));
+                returns.push(format!("Broker {broker} is back after {away}"));
             }
             if outage.in_sync_ms.is_some() {
                 news.push(format!("All replicas on broker {broker} are in sync again"));
             }
         }
+        returns.into_iter().for_each(|text| self.tell_polled(now_ms, false, text));
         news.into_iter().for_each(|text| self.tell(now_ms, false, text));
     }
 
@@ -451,7 +480,7 @@ impl Watch {
                 self.tell(now_ms, true, format!("Controller {before} is no longer active"));
             }
             (before, Some(now)) if before != Some(now) => {
-                self.tell(now_ms, false, format!("Controller {now} is active"));
+                self.tell_polled(now_ms, false, format!("Controller {now} is active"));
             }
             _ => {}
         }

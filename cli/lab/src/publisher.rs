@@ -20,6 +20,8 @@ use crate::gap::Gaps;
 
 /// How long to wait when the client's queue is full before trying again.
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(5);
+/// The number of connection errors that a producer keeps.
+const ERRORS_MAX: usize = 1000;
 
 /// Microseconds since the start of a run, on the monotonic clock.
 #[derive(Debug, Clone, Copy)]
@@ -43,11 +45,6 @@ impl RunClock {
     /// The wall clock time of a moment of the run, in milliseconds since 1970.
     pub fn unix_ms(&self, at_us: u64) -> i64 {
         ((self.start_unix_us + at_us) / 1000) as i64
-    }
-
-    /// The moment of the run at this wall clock time; `None` before it began.
-    pub fn at_unix_us(&self, unix_us: u64) -> Option<u64> {
-        unix_us.checked_sub(self.start_unix_us)
     }
 
     /// Sleeps until a moment of the run; returns at once when it has passed.
@@ -134,9 +131,19 @@ struct Deliveries {
     gaps: SharedGaps,
     outstanding: AtomicU64,
     on_delivery: OnDelivery,
+    errors: Mutex<Vec<(u64, String)>>,
 }
 
-impl ClientContext for Deliveries {}
+impl ClientContext for Deliveries {
+    fn error(&self, _: KafkaError, reason: &str) {
+        let mut errors = lock(&self.errors);
+        if errors.len() < ERRORS_MAX {
+            // The rest of the message has timings, which would make every repetition unique.
+            let reason = reason.split(" (after ").next().unwrap_or(reason);
+            errors.push((self.clock.now_us(), format!("reported: {reason}")));
+        }
+    }
+}
 
 impl ProducerContext for Deliveries {
     type DeliveryOpaque = Box<Ticket>;
@@ -212,6 +219,7 @@ impl Publisher {
             gaps,
             outstanding: AtomicU64::new(0),
             on_delivery: Box::new(on_delivery),
+            errors: Mutex::default(),
         };
         let producer =
             config.create_with_context(context).context("cannot create a Kafka producer")?;
@@ -250,6 +258,11 @@ impl Publisher {
     /// librdkafka's description of the producer's fatal error, if any.
     pub fn fatal_error(&self) -> Option<String> {
         self.producer.client().fatal_error().map(|(_, reason)| reason)
+    }
+
+    /// The time and the text of each timeout and connection failure so far.
+    pub(crate) fn errors(&self) -> Vec<(u64, String)> {
+        lock(&self.producer.context().errors).clone()
     }
 
     /// The number of records that have no delivery report yet.

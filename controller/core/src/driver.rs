@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use telemetry::events::{self, Milestone};
+use recorder::{BrokerFailure, Event, Position, record};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -116,9 +116,10 @@ impl Driver {
         let mut fenced = None;
         while let Some(epoch) = self.elected(&mut leadership, fenced).await {
             info!("Elected as the active controller in epoch {epoch}");
-            events::note(Milestone::Elected, format_args!("epoch {epoch}"));
+            record(Event::Elected { epoch: epoch.into() });
             self.metrics.elections.increment();
             let ended = self.lead_when_admitted(epoch, &mut leadership).await;
+            record(Event::Resigned { epoch: epoch.into() });
             match ended {
                 StepDown::Left(mode) => {
                     info!("Resigned: the cluster switched to {} mode", mode.serves.mode());
@@ -157,7 +158,7 @@ impl Driver {
         loop {
             let Leadership { epoch, leader } = *leadership.borrow_and_update();
             if let Some(gone) = followed.filter(|_| leader != followed) {
-                events::note(Milestone::Suspected, format_args!("controller {gone}"));
+                record(Event::ControllerLost { controller: gone });
             }
             followed = leader;
             if leader == Some(self.options.me.id) && Some(epoch) != fenced {
@@ -248,7 +249,8 @@ impl Driver {
             started.elapsed().as_millis()
         );
         warn_of_overridden_min_isr(&self.options.defaults, &image);
-        events::note(Milestone::Loaded, format_args!("offset {offset}"));
+        let position = Position { epoch: epoch.into(), offset };
+        record(Event::Loaded { position, partitions: image.partitions.len() });
         let Options { build, pinned_features, .. } = &self.options;
         let features = match image.cluster_id {
             None => Some(self.bootstrap.command(build, pinned_features).await),
@@ -270,6 +272,7 @@ impl Driver {
         {
             let (id, epoch) = (old.id, old.epoch);
             info!("Fencing broker {id} of epoch {epoch}: it was restarted");
+            record(Event::BrokerFailed { broker: id, cause: BrokerFailure::Restarted });
             match decide(defaults, image, &Command::FenceBroker { id, epoch }) {
                 Ok(records) => before = records,
                 Err(error) => warn!("Cannot fence broker {id} of epoch {epoch}: {error}"),

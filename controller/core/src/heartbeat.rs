@@ -7,6 +7,7 @@ use std::future::pending;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use recorder::BrokerFailure;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -80,6 +81,17 @@ impl Heartbeats {
     /// See [`Sessions::decided`].
     pub fn decided(&self, id: BrokerId, revival: u64) {
         self.lock().decided(id, revival);
+    }
+
+    /// Why a broker is not in the live set.
+    pub fn failure(&self, id: BrokerId) -> BrokerFailure {
+        let silent_ms = self.lock().expired_silence_ms(id, self.now_ms());
+        let lacks_znode = self.lease_holders.borrow().as_ref().is_some_and(|it| !it.contains(&id));
+        match silent_ms {
+            Some(silent_ms) => BrokerFailure::SessionExpired { silent_ms },
+            None if lacks_znode => BrokerFailure::ZnodeDeleted,
+            None => BrokerFailure::Unknown,
+        }
     }
 
     /// Ends the expired sessions.

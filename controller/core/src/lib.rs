@@ -24,6 +24,7 @@ mod can_stop;
 mod changes;
 pub mod driver;
 mod epoch;
+mod events;
 pub mod features;
 mod handover;
 pub mod healing;

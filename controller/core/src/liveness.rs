@@ -188,6 +188,12 @@ impl Sessions {
         alive.map(|session| session.expires_at_ms).min()
     }
 
+    /// The time since the broker's last heartbeat, if its session has expired.
+    pub fn expired_silence_ms(&self, id: BrokerId, now_ms: u64) -> Option<u64> {
+        let session = self.sessions.get(&id).filter(|it| !it.alive)?;
+        Some(now_ms.saturating_sub(session.last_heartbeat_ms))
+    }
+
     pub fn live(&self) -> BTreeSet<BrokerId> {
         self.sessions.iter().filter(|(_, session)| session.alive).map(|(id, _)| *id).collect()
     }

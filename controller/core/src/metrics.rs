@@ -3,6 +3,7 @@
 //! As in Kafka, a standby reports 0 for values that only the active controller knows, so aggregate
 //! them by sum or maximum.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
@@ -36,15 +37,22 @@ pub struct Metrics {
 impl Metrics {
     /// Counts the leader elections and fenced brokers between two images.
     pub(crate) fn committed(&self, before: &ClusterImage, after: &ClusterImage) {
+        let mut moves = BTreeMap::new();
         for change in before.partitions.diff(&after.partitions) {
             if let DiffItem::Update { old: (_, old), new: (_, new) } = change
-                && new.leader.is_some()
                 && new.leader != old.leader
             {
+                *moves.entry((old.leader, new.leader)).or_insert(0) += 1;
+                if new.leader.is_none() {
+                    continue;
+                }
                 self.leader_elections.increment();
                 // Every election sets `recovering` according to its own type.
                 self.unclean_elections.add(u64::from(new.recovering));
             }
+        }
+        for ((from, to), partitions) in moves {
+            recorder::record(recorder::Event::LeadersMoved { from, to, partitions });
         }
         for change in before.brokers.diff(&after.brokers) {
             if let DiffItem::Update { old: (_, old), new: (_, new) } = change {

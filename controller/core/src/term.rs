@@ -12,8 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::{self, BoxFuture, OptionFuture};
-use imbl::ordmap::DiffItem;
-use telemetry::events::{self, Milestone};
+use recorder::{BrokerFailure, Cause, Position};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -28,6 +27,7 @@ use metadata::{
 
 use crate::batch::{self, BATCH_COMMANDS_MAX, Batch, Commit, RemainingRecords, Request};
 use crate::driver::{Balance, Driver, ForeignStore};
+use crate::events;
 use crate::switch::freeze::Freeze;
 use crate::switch::progress::{Leaving, State, Step};
 use crate::watch::{Change, Snapshot};
@@ -114,6 +114,7 @@ struct InFlight {
     finished: Vec<Request>,
     /// How many records of the batch are committed so far.
     records: usize,
+    causes: Vec<Cause>,
     deciding: Duration,
     decided_at: Instant,
 }
@@ -131,7 +132,7 @@ pub(crate) struct Term<'a> {
     /// How many commands to decide one at a time, because the store rejected their batch.
     unbatched_commands: usize,
     /// The brokers to fence in the next batch, each with its broker epoch and the reason.
-    to_fence: BTreeMap<BrokerId, (i64, &'static str)>,
+    to_fence: BTreeMap<BrokerId, (i64, BrokerFailure)>,
     probes: JoinSet<Probe>,
     /// The running probes of brokers that have no metadata stream.
     probing: BTreeMap<BrokerId, RunningProbe>,
@@ -325,9 +326,13 @@ impl<'a> Term<'a> {
             let commands_max = if self.unbatched_commands > 0 { 1 } else { BATCH_COMMANDS_MAX };
             self.unbatched_commands = self.unbatched_commands.saturating_sub(1);
             let (image, queue) = (&self.committed.image, &mut self.queue);
+            let mut causes = Vec::new();
             let Batch { commit, rest, finished } =
                 Batch::assemble(image, queue, commands_max, |image, command| {
                     let (mut before, outcome) = driver.decide(image, command);
+                    if outcome.as_ref().is_ok_and(|it| !it.is_empty()) {
+                        events::add_cause(&mut causes, command);
+                    }
                     before.splice(..0, lineage_record(image, self.start));
                     (before, outcome)
                 });
@@ -342,6 +347,7 @@ impl<'a> Term<'a> {
                 before: self.committed.image.clone(),
                 finished,
                 records: 0,
+                causes,
                 deciding: decided_at - started,
                 decided_at,
             });
@@ -390,6 +396,14 @@ impl<'a> Term<'a> {
         };
         let mut batch = self.in_flight.take().expect("only a batch in flight can be committed");
         batch.records += records.len();
+        recorder::record(recorder::Event::Committed {
+            position: Position { epoch: self.committed.epoch.into(), offset },
+            causes: batch.causes.clone(),
+            records: records.len(),
+            decide_us: batch.deciding.as_micros() as u64,
+            commit_us: batch.decided_at.elapsed().as_micros() as u64,
+            changes_brokers: next.is_none() && !batch.before.brokers.ptr_eq(&image.brokers),
+        });
         let after = std::mem::replace(&mut self.committed.offset, offset);
         self.committed.image = image;
         let change = Change { after, records };
@@ -431,12 +445,9 @@ impl<'a> Term<'a> {
         if before.brokers.ptr_eq(&self.committed.image.brokers) {
             debug!("{timing}");
         } else {
-            log_brokers(&before, &self.committed.image);
+            events::report_brokers(&before, &self.committed.image);
             self.driver.ports.track(&self.committed.image);
             info!("{timing}");
-            let of = format_args!("offset {offset}");
-            events::note_earlier(Milestone::Decided, of, committing);
-            events::note(Milestone::Committed, of);
             self.fence_absent();
             self.probe_disconnected();
         }
@@ -468,7 +479,6 @@ impl<'a> Term<'a> {
             let broker = self.committed.image.brokers.get(&id);
             if broker.is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
                 info!("Fencing broker {id} of epoch {epoch}: {cause}");
-                events::note(Milestone::Suspected, format_args!("broker {id}"));
                 self.queue.push_front(Request::internal(Command::FenceBroker { id, epoch }));
             }
         }
@@ -487,8 +497,15 @@ impl<'a> Term<'a> {
             .map(|it| (it.id, it.epoch))
             .collect();
         for (id, epoch) in dead {
-            self.to_fence.entry(id).or_insert((epoch, "its session expired"));
+            if !self.to_fence.contains_key(&id) {
+                self.schedule_fence(id, epoch, self.driver.heartbeats.failure(id));
+            }
         }
+    }
+
+    fn schedule_fence(&mut self, broker: BrokerId, broker_epoch: i64, cause: BrokerFailure) {
+        recorder::record(recorder::Event::BrokerFailed { broker, cause });
+        self.to_fence.insert(broker, (broker_epoch, cause));
     }
 
     /// Probes brokers that have lost their metadata stream, and cancels obsolete probes.
@@ -539,7 +556,7 @@ impl<'a> Term<'a> {
             self.probing.remove(&id);
         }
         if !self.driver.connections.is_connected(id, broker_epoch) {
-            self.to_fence.insert(id, (broker_epoch, "its process has exited"));
+            self.schedule_fence(id, broker_epoch, BrokerFailure::ProcessExited);
         }
     }
 
@@ -601,30 +618,4 @@ async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) ->
 fn unix_ms() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.as_millis().try_into().unwrap_or(i64::MAX)
-}
-
-/// Logs the changes to broker registrations.
-fn log_brokers(before: &ClusterImage, after: &ClusterImage) {
-    for change in before.brokers.diff(&after.brokers) {
-        match change {
-            DiffItem::Add(id, broker) => {
-                info!("Registered broker {id} with epoch {}", broker.epoch)
-            }
-            DiffItem::Remove(id, _) => info!("Unregistered broker {id}"),
-            DiffItem::Update { old: (id, old), new: (_, new) } => {
-                let Broker { epoch, .. } = **new;
-                if old.epoch != epoch {
-                    info!(
-                        "Registered broker {id} with epoch {epoch} (previous epoch {})",
-                        old.epoch
-                    );
-                } else if old.fenced != new.fenced {
-                    let state = if new.fenced { "Fenced" } else { "Unfenced" };
-                    info!("{state} broker {id} of epoch {epoch}");
-                } else if new.in_controlled_shutdown && !old.in_controlled_shutdown {
-                    info!("Broker {id} of epoch {epoch} is shutting down");
-                }
-            }
-        }
-    }
 }

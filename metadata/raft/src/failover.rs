@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
+use recorder::{ControllerFailure, Event, record};
 
 use crate::peer::Links;
 use crate::types::{Metrics, NodeKey, Raft, Vote};
@@ -81,6 +82,7 @@ impl Failover {
         tracing::info!(
             "The process of leader {leader} has exited; starting an election immediately"
         );
+        record(Event::ElectionStarted { cause: ControllerFailure::ProcessExited });
         let replaced = |metrics: &Metrics| metrics.vote != vote && metrics.current_leader.is_some();
         self.elect_staggered(Some(leader), replaced).await;
     }

@@ -24,6 +24,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, Snapshot};
+use recorder::{Event, record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -316,6 +317,8 @@ impl NetVote<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
+        let (voter, term) = (self.target.id, request.vote.leader_id.term);
+        record(Event::VoteRequested { voter, term, pre_vote: false });
         let (mut client, frame) =
             (self.client()?, self.frame(&messages::VoteRequest::from(request)));
         self.call(option, client.vote(frame)).await.map(VoteReply::into)
@@ -326,6 +329,8 @@ impl NetVote<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
+        let (voter, term) = (self.target.id, request.vote.leader_id.term);
+        record(Event::VoteRequested { voter, term, pre_vote: true });
         let (mut client, frame) =
             (self.client()?, self.frame(&messages::VoteRequest::from(request)));
         self.call(option, client.pre_vote(frame)).await.map(VoteReply::into)

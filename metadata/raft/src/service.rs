@@ -11,6 +11,7 @@ use grpc::raft_server::Raft as Service;
 use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use recorder::{Event, record};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
@@ -230,7 +231,10 @@ impl Service for RaftService {
         let from = self.check(&frame, authenticated.as_ref())?;
         self.check_candidate(from)?;
         let request: VoteRequest = message(&frame)?;
-        let response = self.raft.vote(request.into()).await.map_err(stopped)?;
+        let request = openraft::raft::VoteRequest::from(request);
+        let (candidate, term) = (from.id, request.vote.leader_id.term);
+        let response = self.raft.vote(request).await.map_err(stopped)?;
+        record(Event::Voted { candidate, term, pre_vote: false, granted: response.vote_granted });
         self.reply(from, &VoteReply::from(response))
     }
 
@@ -242,7 +246,10 @@ impl Service for RaftService {
         let request: VoteRequest = message(&frame)?;
         // The candidate may know of the leader's death before this controller does.
         self.failover.release_dead_leader(Some(from)).await;
-        let response = self.raft.pre_vote(request.into()).await.map_err(stopped)?;
+        let request = openraft::raft::VoteRequest::from(request);
+        let (candidate, term) = (from.id, request.vote.leader_id.term);
+        let response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        record(Event::Voted { candidate, term, pre_vote: true, granted: response.vote_granted });
         self.reply(from, &VoteReply::from(response))
     }
 

@@ -31,6 +31,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use metadata::identity::ConflictKind;
 use metadata::{BrokerId, ControllerEpoch, ControllerId, ModeRecord, Store};
 use mutants::Mutant;
+use recorder::{ControllerFailure, Event, record};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
@@ -127,6 +128,7 @@ impl Election {
                 }
             };
             report_open(Ok(()));
+            record(Event::ZookeeperConnected);
             let began = Instant::now();
             state.set_conflict(None);
             state.begin_session(&session.bulk);
@@ -152,6 +154,7 @@ impl Election {
                         "ZooKeeper session {} ended: {error}",
                         session.client.session_id()
                     );
+                    record(Event::ZookeeperSessionEnded);
                     // Back off if the session ended immediately: the next one would too.
                     if began.elapsed() < RECONNECT_PAUSE {
                         sleep(RECONNECT_PAUSE).await;
@@ -187,6 +190,11 @@ impl Election {
             }
             if let Some(why) = self.must_elect(session, &view) {
                 tracing::info!("Starting a controller election: {why}");
+                let cause = match view.lock {
+                    Some(_) => ControllerFailure::Takeover,
+                    None => ControllerFailure::ZnodeDeleted,
+                };
+                record(Event::ElectionStarted { cause });
                 self.elect(client, &view).await?;
                 continue;
             }
@@ -201,6 +209,7 @@ impl Election {
                     () = &mut ended => {
                         let leader = view.lock.as_ref().map(|it| it.value.controller);
                         tracing::info!("The process of active controller {leader:?} has exited; taking over");
+                        record(Event::ElectionStarted { cause: ControllerFailure::ProcessExited });
                         self.state.follow(self.epoch(view.term), None);
                         self.elect(client, &view).await?;
                         break;
@@ -368,6 +377,9 @@ impl Election {
                 let raised = matches!(results.first(), Some(MultiWriteResult::SetData { .. }));
                 debug_assert!(raised, "the first change raises the epoch");
                 tracing::debug!("locked under epoch {}, left: {left:?}", self.epoch(term));
+                if left.is_none() {
+                    record(Event::ControllerZnodeCreated { term });
+                }
                 Ok(())
             }
             Err(Error::BadVersion | Error::NodeExists | Error::NoNode) => Ok(()),

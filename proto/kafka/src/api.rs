@@ -135,12 +135,13 @@ api_keys! {
     91 AlterShareGroupOffsets 0;
     92 DeleteShareGroupOffsets 0;
     32000 JanusStrays i16::MAX;
+    32001 JanusEvents i16::MAX;
 }
 
 impl ApiKey {
     /// Whether only Janus has this API. Such an API is not advertised, and checks its version itself.
     pub const fn is_extension(self) -> bool {
-        matches!(self, Self::JanusStrays)
+        matches!(self, Self::JanusStrays | Self::JanusEvents)
     }
 
     /// The number on the wire.

@@ -24,6 +24,7 @@ mod chunks;
 mod decoder;
 mod encoder;
 mod error_code;
+pub mod events;
 mod frame;
 mod header;
 mod message;

@@ -34,6 +34,7 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
             match api_key.code() {
                 $($request::API_KEY => both::<$request>(body, api_version),)*
                 _ if api_key == ApiKey::JanusStrays => both::<StraysRequest>(body, api_version),
+                _ if api_key == ApiKey::JanusEvents => both::<kafka::events::EventsRequest>(body, api_version),
                 _ => None,
             }
         };

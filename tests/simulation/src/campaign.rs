@@ -12,6 +12,7 @@ use mutants::Mutant;
 use crate::cluster::Mode;
 use crate::coverage::{self, Coverage};
 use crate::history::{self, Family, History, generate};
+use crate::phases;
 use crate::supervisor::{self, Limits};
 use crate::worker::{Job, Worker};
 
@@ -127,7 +128,37 @@ impl Campaign {
     }
 
     fn job(&self, name: String, history: &History) -> Job {
-        Job { name, history: history.to_string(), mode: self.mode, mutant: None }
+        Job { name, history: history.to_string(), mode: self.mode, mutant: None, plant: None }
+    }
+
+    /// Returns whether each planted delay showed in its own phase, in both modes.
+    pub fn phases(&self) -> Result<bool, String> {
+        let (mut worker, mut passed) = (Worker::start(self.limits)?, true);
+        for (mode, phase) in [Mode::Raft, Mode::Zookeeper]
+            .into_iter()
+            .flat_map(|mode| phases::PLANTED.map(|it| (mode, it)))
+        {
+            let name = format!("{mode:?}, {} ms in {phase:?}", phases::DELAY_MS);
+            let [plain, delayed] = [0, phases::DELAY_MS].map(|delay_ms| {
+                let plant = Some(phases::Plant { phase, delay_ms });
+                let (_, output) = worker.run(&Job {
+                    name: name.clone(),
+                    history: phases::HISTORY.into(),
+                    mode,
+                    mutant: None,
+                    plant,
+                })?;
+                serde_json::from_str(&output).map_err(|_| format!("{name}: {output}"))
+            });
+            let delayed = delayed?;
+            let (is_expected, growth) = phases::compare(phase, &plain?, &delayed);
+            println!("{name}: {growth}");
+            if !is_expected {
+                delayed.steps.iter().for_each(|step| println!("  FAILED: {step:?}"));
+                passed = false;
+            }
+        }
+        Ok(passed)
     }
 
     pub fn run_seed(&self, worker: &mut Worker, seed: u64) -> Result<Played, String> {

@@ -11,6 +11,7 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Mode;
+use crate::phases::Plant;
 use crate::supervisor::{self, Limits};
 use crate::{history, logs, play, scratch, story, system_calls};
 
@@ -24,6 +25,8 @@ pub struct Job {
     pub mode: Mode,
     /// Without one, the worker's `JANUS_MISTAKE` applies.
     pub mutant: Option<String>,
+    /// Runs this failover on the history's cluster instead, and prints its critical path as JSON.
+    pub plant: Option<Plant>,
 }
 
 /// The campaign's handle to a worker process.
@@ -86,7 +89,7 @@ pub fn work(limits: Limits) -> io::Result<()> {
 }
 
 /// Runs the only history of this process, and returns whether it passed.
-fn run_here(Job { name, history, mode, mutant }: &Job) -> bool {
+fn run_here(Job { name, history, mode, mutant, plant }: &Job) -> bool {
     if let Some(mutant) = mutant {
         // SAFETY: no other thread has started yet.
         unsafe { std::env::set_var("JANUS_MISTAKE", mutant) };
@@ -97,6 +100,16 @@ fn run_here(Job { name, history, mode, mutant }: &Job) -> bool {
         logs::expect_raft_assertions();
     }
     let (history, mode) = (history::parse(history).expect("a printed history parses"), *mode);
+    if let Some(plant) = *plant {
+        let explain = move || {
+            system_calls::start_over();
+            plant.run(&history, mode)
+        };
+        return std::thread::spawn(explain)
+            .join()
+            .map(|path| print!("{}", serde_json::json!(path)))
+            .is_ok();
+    }
     let started = Instant::now();
     // On a new thread, the random state that std keeps per thread comes from the seed too.
     let played = std::thread::spawn(move || {

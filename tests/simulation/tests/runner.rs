@@ -114,3 +114,8 @@ fn shrinking_stops_at_its_budget_and_can_continue() {
     run.expect("shrink crash", 0, &["lines remain"]);
     assert!(std::fs::read_to_string(&file).unwrap().ends_with("client once\n  plant abort\n"));
 }
+
+#[test]
+fn a_delay_in_one_step_of_a_failover_shows_in_that_phase_alone() {
+    Run::new().expect("phases", 0, &["Raft, 500 ms in Detect", "Zookeeper, 500 ms in Client"]);
+}

@@ -45,6 +45,7 @@ fn a_leader_is_killed_in_both_modes_and_the_report_says_so() {
     assert_eq!(conditions["servers"]["group.initial.rebalance.delay.ms"], "300");
     let page = fs::read_to_string(out.join("report.html")).unwrap();
     assert!(page.contains("Pass") && page.len() < 200_000, "{} bytes", page.len());
+    crate::lab_replay::check_replay(&out.join("report.html"));
     janus("lab check").argument(out.join("histories")).success();
     // Nothing is left to do, so it is over at once and says the same.
     let again: Value = run("--resume");

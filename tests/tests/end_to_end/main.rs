@@ -32,6 +32,7 @@ mod kafka_tools;
 mod kills;
 mod lab;
 mod lab_evidence;
+mod lab_replay;
 mod load;
 mod local_cluster;
 mod log_dirs;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kafka::events::{EventsRequest, EventsResponse};
 use kafka::messages::*;
 use security::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use strays::{StraysRequest, StraysResponse};
@@ -165,5 +166,11 @@ impl Access for StraysRequest {
             )),
             report: Default::default(),
         })
+    }
+}
+
+impl Access for EventsRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<EventsResponse> {
+        require(gate.cluster(Describe), crate::api::events::error_response)
     }
 }

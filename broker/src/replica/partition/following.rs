@@ -174,7 +174,9 @@ impl Partition {
         reason: Reason,
     ) -> Result<(), ReplicaError> {
         let log = state.log.as_mut().ok_or_else(gone)?;
+        let end_offset = log.log_end_offset();
         let truncated = self.disks.wait(|| log.truncate_to(offset, reason));
+        self.record_truncation(end_offset, log.log_end_offset(), reason);
         // Records may be gone even if a later step has failed.
         state.replica.truncated(log.log_end_offset());
         state.record_high_watermark(&self.disks);
@@ -199,7 +201,9 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         let State { log, replica, .. } = state;
         let log = log.as_mut().ok_or_else(gone)?;
+        let end_offset = log.log_end_offset();
         let restarted = log.truncate_fully_and_start_at(offset, reason);
+        self.record_truncation(end_offset, log.log_end_offset(), reason);
         // Records may be gone even if the truncation has failed.
         replica.truncated(log.log_end_offset());
         restarted.map_err(|error| change_failed(&self.disks, error))?;

@@ -14,6 +14,7 @@ mod fork;
 mod reading;
 mod report;
 mod state;
+mod trace;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -208,7 +209,7 @@ impl Partition {
         state.awaits_log_ends = partition.awaits_log_ends();
         state.is_replicated = partition.replicas.len() > 1;
         let leader_may_lack_records = state.missed_unclean_election();
-        let State { log, replica, halt, .. } = &mut *state;
+        let State { log, replica, halt, trace, .. } = &mut *state;
         let Some(log) = log else { return Applied::Unchanged };
         let applied = replica.apply(partition, me, log.log_end_offset(), now_ms, perform);
         match applied {
@@ -224,6 +225,7 @@ impl Partition {
                 }
             }
             Applied::Following { .. } => {
+                *trace = None;
                 // A follower that halted to avoid a truncation fetches again from a new leader,
                 // which may have the missing records.
                 *halt = halt.filter(|_| partition.leader.is_none());

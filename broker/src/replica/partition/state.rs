@@ -7,6 +7,7 @@ use partition_log::{AppendError, Appended, HighWatermarkSlot, Log, LogError};
 use replica_state::{Effect, FollowerLog, Halt, Replica, TruncationGuard};
 
 use super::corruption::Corruption;
+use super::trace::Trace;
 use super::{Acknowledge, LeaderAppended, Offsets};
 use crate::replica::waiting::{Completion, Signal};
 use crate::replica::{Disks, ReplicaError};
@@ -33,6 +34,7 @@ pub(super) struct State {
     pub(super) corruption: Corruption,
     /// Whether this replica is queued in the flusher or being synced.
     pub(super) is_flush_requested: bool,
+    pub(super) trace: Option<Box<Trace>>,
 }
 
 /// Delivers an effect of the state machine to a delayed request.
@@ -62,6 +64,7 @@ impl State {
             is_replicated: false,
             awaits_log_ends: false,
             is_flush_requested: false,
+            trace: None,
         }
     }
 
@@ -86,6 +89,7 @@ impl State {
     /// changed.
     pub(super) fn record_high_watermark(&mut self, disks: &Disks) {
         let high_watermark = self.replica.high_watermark();
+        self.trace.take_if(|it| it.advanced(high_watermark));
         if let Some(log) = &mut self.log {
             log.forget_replicated_transactions(high_watermark);
         }
@@ -138,6 +142,9 @@ impl State {
             write(log, leader_epoch).map_err(|error| append_failed(disks, log, error))?;
         let required = appended.last_offset + 1;
         let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
+        if let Some(trace) = &mut self.trace {
+            trace.appended(required);
+        }
         self.update_flush_limit();
         if let Some((completion, slot, when)) = wait {
             completion.expect();

@@ -17,6 +17,7 @@ pub(super) struct SendLog {
     pub acknowledged: u64,
     /// Why the first record that failed did so.
     pub first_error: Option<String>,
+    pub connection_errors: Vec<(u64, String)>,
     pub acknowledgements: Vec<Acknowledgement>,
     /// The history of a transactional producer. It replaces the single sends.
     pub transactions: Vec<Operation>,

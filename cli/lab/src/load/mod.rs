@@ -201,6 +201,9 @@ pub struct LoadReport {
     /// Every acknowledgement, in the order of its arrival.
     #[serde(skip)]
     pub acknowledgements: Vec<Acknowledgement>,
+    /// The producers' timeouts and connection failures, with their times.
+    #[serde(skip)]
+    pub producer_errors: Vec<(u64, String)>,
     /// The evidence.
     #[serde(skip)]
     pub history: History,
@@ -464,6 +467,11 @@ impl Load {
             remarks,
             client: options.client,
             acknowledgements,
+            producer_errors: run
+                .sends
+                .iter()
+                .flat_map(|it| lock(it).connection_errors.clone())
+                .collect(),
             history,
         })
     }

@@ -77,6 +77,7 @@ impl ProducerTask {
         let result = self.send_on_schedule().await;
         let abandoned = self.run.abandoned.load(Ordering::Relaxed);
         self.publisher.settle(if abandoned { Duration::ZERO } else { self.delivery_timeout }).await;
+        lock(&self.run.sends[self.index]).connection_errors = self.publisher.errors();
         result
     }
 

@@ -11,7 +11,7 @@ use crate::run::cycle::{
     Anomaly, Checks, CloseUp, Cost, Cycle, Event, Group, Judge, Offending, Phases, Share, Timeline,
     Unobserved,
 };
-use crate::run::{Conditions, Host, Plan, Results, Setup, cycle::Gaps};
+use crate::run::{Conditions, CriticalPath, Host, Plan, Replay, Results, Setup, cycle::Gaps};
 use history::Judgement;
 
 /// The final report of a run. The field names are stable, because scripts read them.
@@ -133,6 +133,9 @@ pub struct Run {
     /// Each kind of anomaly that was found, with its evidence.
     #[serde(default)]
     pub anomalies: Vec<Anomaly>,
+    /// The events that the outage waited for. `null` for a system without a flight recorder.
+    #[serde(default)]
+    pub critical_path: Option<CriticalPath>,
 }
 
 /// All measurements of one system. Lists have an entry for each conclusive repeat.
@@ -182,6 +185,21 @@ pub struct SystemReport {
     /// The effective conditions. Earlier releases did not record them.
     #[serde(default)]
     pub conditions: Option<Conditions>,
+    /// The first repeat that did not pass, or else the median one.
+    #[serde(default)]
+    pub replayed: Option<Replayed>,
+}
+
+/// The repeat that the report replays.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Replayed {
+    /// The repeat's number.
+    pub repeat: u32,
+    /// What each server did over time.
+    pub replay: Replay,
+    /// The events that the outage waited for. `null` for a system without a flight recorder.
+    #[serde(default)]
+    pub critical_path: Option<CriticalPath>,
 }
 
 /// The repeat with the median gap, which the report shows in detail.
@@ -203,6 +221,9 @@ pub struct MedianRepeat {
     pub timeline: Timeline,
     /// The acknowledgements around the fault.
     pub close_up: CloseUp,
+    /// The events that the outage waited for. `null` for a system without a flight recorder.
+    #[serde(default)]
+    pub critical_path: Option<CriticalPath>,
 }
 
 /// One partition.
@@ -379,6 +400,7 @@ impl Run {
             command: (cycle.verdict != Judgement::Pass).then(command),
             group: cycle.group,
             anomalies: cycle.anomalies.clone(),
+            critical_path: cycle.critical_path.clone(),
         }
     }
 }
@@ -404,6 +426,7 @@ impl SystemReport {
         by_gap.sort_by(|one, other| one.gap_ms(measure).total_cmp(&other.gap_ms(measure)));
         let median_repeat = by_gap.get((by_gap.len().max(1) - 1) / 2).copied();
         let first = cycles.first();
+        let not_passed = cycles.iter().copied().filter(|it| it.verdict != Judgement::Pass);
         let system =
             plan.systems.iter().find(|system| first.is_some_and(|it| it.system == system.id()));
         let setup = cycles.iter().map(|cycle| &cycle.setup).find(|it| it.brokers.is_some());
@@ -427,6 +450,13 @@ impl SystemReport {
             session_ms: system.map(|system| system.session_ms()),
             group_gap_ms: counted.iter().filter_map(|cycle| Some(cycle.group?.gap_ms)).collect(),
             conditions: cycles.iter().find_map(|cycle| cycle.conditions.clone()),
+            replayed: not_passed.chain(median_repeat).find_map(|it| {
+                Some(Replayed {
+                    repeat: it.repeat,
+                    replay: it.replay.clone()?,
+                    critical_path: it.critical_path.clone(),
+                })
+            }),
         }
     }
 }
@@ -442,6 +472,7 @@ impl MedianRepeat {
             phases_ms: cycle.phases_ms.clone(),
             timeline: cycle.timeline.clone(),
             close_up: cycle.close_up.clone(),
+            critical_path: cycle.critical_path.clone(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Results for other tools: CSV with a row per repeat, and JUnit XML with a test case per repeat.
 
+use critical_path::Phase;
 use maud::{Markup, html};
 
 use super::data::{Report, Run};
@@ -55,11 +56,17 @@ fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
         (name, value.map(|it| super::charts::number(it, 2)))
     });
     let words = words.into_iter().map(|(name, it)| (name.to_owned(), it.map(str::to_owned)));
+    let phase_ms = |phase| run.critical_path.as_ref().map(|it| it.ms(phase));
     // New columns go last, so that the released ones keep their positions.
     let later = [
         ("group_gap_ms", run.group.map(|it| it.gap_ms)),
         ("rebalances", run.group.map(|it| it.rebalances as f64)),
         ("redelivered", run.group.map(|it| it.redelivered as f64)),
+        ("downtime_ms", phase_ms(Phase::Downtime)),
+        ("isr_recovery_ms", phase_ms(Phase::IsrRecovery)),
+        ("client_ms", phase_ms(Phase::Client)),
+        ("replicate_ms", phase_ms(Phase::Replicate)),
+        ("unexplained_ms", phase_ms(Phase::Unexplained)),
     ];
     let later =
         later.map(|(name, value)| (name.to_owned(), value.map(|it| super::charts::number(it, 2))));

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use client::words::thousands;
+use critical_path::Phase;
 use maud::{Markup, html};
 
 use super::charts::{
@@ -10,6 +11,7 @@ use super::charts::{
 };
 use super::data::{MedianRepeat, SystemReport, median, worst};
 use super::page::style_of;
+use crate::run::CriticalPath;
 
 /// Height of one strip of a series over time.
 const STRIP: f64 = 52.0;
@@ -237,88 +239,36 @@ pub(super) fn close_up(system: &SystemReport, repeat: &MedianRepeat) -> Markup {
     plot(height, all(inner.into_iter().chain(over)), &label, "0 18px 22px 20px", Some(of))
 }
 
-/// The whole gap in one bar, then the same bar taken apart: each phase starts where the one before ended.
-pub(super) fn phases(systems: &[(&SystemReport, &MedianRepeat)]) -> Markup {
-    const WHY: [&str; 7] = [
-        "until the failure was detected",
-        "until a controller was active",
-        "until the metadata was loaded",
-        "until new leaders were chosen",
-        "until the change was committed",
-        "until the new leader applied it",
-        "until a record was acknowledged",
-    ];
-    let before = systems.iter().map(|(_, repeat)| repeat.before_ms).fold(0.0, f64::max);
-    let after =
-        |repeat: &MedianRepeat| repeat.phases_ms.named().iter().filter_map(|it| it.1).sum::<f64>();
-    let longest = systems.iter().map(|(_, repeat)| after(repeat)).fold(1.0, f64::max);
-    let scale = Scale::linear(-before.max(1.0), longest * 1.08);
-    let head = |y: f64, name: &str, why: &str| {
+/// A row per phase, with a bar for each of its steps.
+pub(super) fn phases(systems: &[(&SystemReport, &CriticalPath)]) -> Markup {
+    let steps = systems.iter().flat_map(|(_, path)| &path.steps.steps);
+    let scale = Scale::linear(0.0, steps.map(|it| it.to_us as f64 / 1000.0).fold(1.0, f64::max));
+    let (mut y, mut body, mut label) = (10.0, Vec::new(), String::from("Phases after the fault."));
+    for phase in
+        Phase::ALL.into_iter().filter(|it| systems.iter().any(|(_, path)| path.ms(*it) > 0.0))
+    {
+        let (name, why) = phase.label();
         let words = html! { tspan.b.ink { (name) } tspan dx="8" { (why) } };
-        text(&scale.at(0.0), y + 12.0, words, "halo", 6)
-    };
-    let part = |system: &SystemReport, name: &str, from: f64, length: f64, y: f64, height: f64| {
-        let class =
-            if ["Before the fault", "First ack"].contains(&name) { "bar pale" } else { "bar" };
-        let tip = format!("{}, {}: {}", system.name, name.to_lowercase(), ms(length));
-        bar(&scale.at(from), &scale.width(from, from + length), y, height, class, &tip)
-    };
-    let mut y = 14.0;
-    let mut body = vec![head(y, "Total", "until requests succeeded again")];
-    y += 20.0;
-    for (system, repeat) in systems {
-        let mut bars =
-            vec![part(system, "Before the fault", -repeat.before_ms, repeat.before_ms, y, 14.0)];
-        let mut at = 0.0;
-        for (name, length) in repeat.phases_ms.named() {
-            bars.push(part(system, name, at, length.unwrap_or(0.0), y, 14.0));
-            at += length.unwrap_or(0.0);
-        }
-        bars.push(text(&scale.at(at), y + 11.0, ms(repeat.before_ms + at), "c b halo", 7));
-        body.push(html! { g class=(style_of(&system.id)) { (all(bars)) } });
+        body.push(text(&scale.at(0.0), y + 12.0, words, "halo", 6));
         y += 19.0;
-    }
-    y += 12.0;
-    let mut begins: Vec<f64> = vec![0.0; systems.len()];
-    for (index, why) in WHY.into_iter().enumerate() {
-        let (name, _) = systems[0].1.phases_ms.named()[index];
-        let lengths = systems.iter().map(|(_, repeat)| repeat.phases_ms.named()[index].1);
-        let lengths: Vec<f64> = lengths.map(|it| it.unwrap_or(0.0)).collect();
-        if lengths.iter().all(|length| *length == 0.0) {
-            body.push(head(y, name, "not needed"));
-            y += 20.0;
-            continue;
-        }
-        body.push(head(y, name, why));
-        y += 19.0;
-        for (((system, _), begin), length) in systems.iter().zip(&mut begins).zip(lengths) {
-            body.push(html! {
-                g class=(style_of(&system.id)) {
-                    (part(system, name, *begin, length, y, 8.0))
-                    (text(&scale.at(*begin + length), y + 8.0, ms(length), "c halo", 7))
-                }
-            });
-            *begin += length;
+        for (system, path) in systems {
+            let (total, mut end) = (ms(path.ms(phase)), 0.0);
+            let class = if phase == Phase::Unexplained { "bar pale" } else { "bar" };
+            let bars = all(path.steps.of(phase).map(|step| {
+                let from = step.from_us as f64 / 1000.0;
+                end = step.to_us as f64 / 1000.0;
+                let tip = format!("{}: until {} {}", system.name, step.server, step.event);
+                bar(&scale.at(from), &scale.width(from, end), y, 8.0, class, &tip)
+            }));
+            let _ = write!(label, " {name}: {total} with {}.", system.name);
+            let total = text(&scale.at(end), y + 8.0, total, "c halo", 7);
+            body.push(html! { g class=(style_of(&system.id)) { (bars) (total) } });
             y += 13.0;
         }
         y += 9.0;
     }
-    let inner = html! {
-        @for (value, label) in scale.ticks_ms() {
-            (vertical(&scale.at(value), 10.0, y, if value == 0.0 { "fault" } else { "grid" }))
-            (text(&scale.at(value), y + 16.0, label, "m", 0))
-        }
-        (text(&scale.at(0.0), 4.0, "fault", "m ink", 0))
-        (all(body))
-    };
-    let label = systems.iter().map(|(system, repeat)| {
-        let parts = repeat.phases_ms.named();
-        let parts =
-            parts.map(|(name, it)| format!("{} {}", name.to_lowercase(), ms(it.unwrap_or(0.0))));
-        format!("{}: {}", system.name, parts.join(", "))
-    });
-    let label = format!("Phases after the fault. {}", label.collect::<Vec<_>>().join("; "));
-    plot(y, inner, &label, "8px 52px 24px 0", None)
+    let inner = html! { (axis(scale, 10.0, y)) (all(body)) };
+    plot(y, inner, &label, "8px 56px 24px 8px", None)
 }
 
 /// The longest gap of each partition: a mark at the median repeat, a line to the worst.

@@ -1,7 +1,7 @@
 //! What every page shares: the frame, the marks, tables, the small script. A page is one file and opens
 //! without a network.
 //!
-//! Templates escape all text. Only the constants and the JSON data of this file bypass that.
+//! Templates escape all text. Only the built-in scripts and styles, and the JSON data, bypass that.
 
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 

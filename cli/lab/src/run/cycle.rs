@@ -6,6 +6,8 @@ use cluster::ServerId;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::Conditions;
+use super::explanation::CriticalPath;
+use super::replay::Replay;
 use super::setup::Setup;
 use history::Judgement;
 
@@ -81,6 +83,12 @@ pub struct Cycle {
     /// The effective conditions. Earlier releases did not record them.
     #[serde(default)]
     pub conditions: Option<Conditions>,
+    /// The events that the outage waited for. `null` for a system without a flight recorder.
+    #[serde(default)]
+    pub critical_path: Option<CriticalPath>,
+    /// What each server did over time.
+    #[serde(default)]
+    pub replay: Option<Replay>,
 }
 
 /// The consumer group during a repeat.
@@ -215,7 +223,7 @@ pub struct Phases {
     pub commit: Option<f64>,
     /// Until the new leader had received the change.
     pub publish: Option<f64>,
-    /// Until the new leader acknowledged its first record.
+    /// The rest of the outage, which `critical_path` divides further.
     pub first_ack: Option<f64>,
 }
 

@@ -7,18 +7,20 @@
 //!     systems/staging.toml         a copy of each cluster description
 //!     cycles/raft-001.json         a repeat's result
 //!     histories/raft-001.jsonl.zst its client operations, which `janus lab check` verifies again
+//!     events/raft-001.jsonl.zst    what the servers' flight recorders had
 //!     logs/raft-001/               server logs, for repeats that did not pass
 //!     report.json, report.html, results.csv, junit.xml
 //! ```
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufReader, BufWriter, Read, Seek, SeekFrom};
+use std::io::{BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use client::words::plural;
 use cluster::ServerId;
+use critical_path::Recorded;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -185,17 +187,21 @@ impl Folder {
         if let Some(history) = history {
             let part = if whole { "" } else { PARTIAL };
             let name = format!("{}-{:03}{part}.jsonl.zst", cycle.system, cycle.repeat);
-            let path = self.path.join("histories").join(name);
-            let write = || -> Result<()> {
-                let file = BufWriter::new(File::create(&path)?);
-                let mut file = zstd::Encoder::new(file, COMPRESSION)?;
-                history::write(history, &mut file)?;
-                file.finish()?.into_inner()?.sync_data()?;
-                Ok(())
-            };
-            write().with_context(|| format!("cannot write {}", path.display()))?;
+            write_compressed(&self.path.join("histories").join(name), |file| {
+                Ok(history::write(history, file)?)
+            })?;
         }
         write_json(&self.cycle(&cycle.system, cycle.repeat), cycle)
+    }
+
+    pub(super) fn keep_events(&self, cycle: &Cycle, events: &[Recorded]) -> Result<()> {
+        if events.is_empty() {
+            return Ok(());
+        }
+        let name = format!("events/{}-{:03}.jsonl.zst", cycle.system, cycle.repeat);
+        write_compressed(&self.path.join(name), |file| {
+            events.iter().try_for_each(|it| Ok(writeln!(file, "{}", serde_json::to_string(it)?)?))
+        })
     }
 
     /// Saves what the servers have logged since `marks`.
@@ -223,6 +229,19 @@ impl Folder {
         }
         Ok(())
     }
+}
+
+fn write_compressed(
+    path: &Path,
+    write: impl FnOnce(&mut zstd::Encoder<'static, BufWriter<File>>) -> Result<()>,
+) -> Result<()> {
+    let write = || -> Result<()> {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let mut file = zstd::Encoder::new(BufWriter::new(File::create(path)?), COMPRESSION)?;
+        write(&mut file)?;
+        Ok(file.finish()?.into_inner()?.sync_data()?)
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// The length of each server's log file at one point in time.

@@ -1,8 +1,8 @@
-//! Derives a report's gaps, phases and time series from the acknowledgements.
+//! Derives a report's gaps and time series from the acknowledgements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cycle::{Acks, CloseUp, Partition, Phases, Timeline};
+use super::cycle::{Acks, CloseUp, Partition, Timeline};
 use crate::gap::{PhaseGap, Silence};
 use crate::load::Acknowledgement;
 
@@ -13,37 +13,6 @@ const PARTITIONS_SHOWN: usize = 20;
 /// The close-up's minimum margin before the fault and after the gap.
 const MARGIN_MS: f64 = 20.0;
 
-/// When each failover step completed, in microseconds since the start of the run. `None` if the step was not needed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Progress {
-    pub suspected_us: Option<u64>,
-    pub elected_us: Option<u64>,
-    pub loaded_us: Option<u64>,
-    pub decided_us: Option<u64>,
-    pub committed_us: Option<u64>,
-    pub applied_us: Option<u64>,
-}
-
-impl Progress {
-    /// Selects the milestones that led to the end of a gap: the last of each kind between the fault and the next step.
-    /// `milestones` has names and times, in chronological order.
-    pub(super) fn towards(end_us: u64, fault_us: u64, milestones: &[(String, u64)]) -> Self {
-        let last = |name: &str, until: Option<u64>| {
-            let until_us = until.unwrap_or(end_us);
-            let all = milestones.iter().filter(|(known, _)| known == name).map(|(_, at_us)| *at_us);
-            all.filter(|at_us| (fault_us..=until_us).contains(at_us)).max()
-        };
-        let applied_us = last("applied", None);
-        let committed_us = last("committed", applied_us);
-        let decided_us = last("decided", committed_us);
-        let loaded_us = last("loaded", decided_us);
-        let elected_us = last("elected", loaded_us.or(decided_us));
-        // Failure detection by a new controller counts toward its decide phase.
-        let suspected_us = last("suspected", elected_us.or(decided_us));
-        Self { suspected_us, elected_us, loaded_us, decided_us, committed_us, applied_us }
-    }
-}
-
 /// The longest gap since the last mark.
 pub(super) fn longest(gaps: &[PhaseGap]) -> Option<Silence> {
     let silences = gaps.last()?.silences.iter().flatten();
@@ -52,10 +21,13 @@ pub(super) fn longest(gaps: &[PhaseGap]) -> Option<Silence> {
 
 /// The longest outage among the partitions that lost their leader, or among all if none did. On a busy machine another
 /// partition may have stalled for longer, for reasons unrelated to the fault.
-pub(super) fn longest_led(outages: &[Option<Silence>], led: &BTreeSet<i32>) -> Option<Silence> {
+pub(super) fn longest_led(
+    outages: &[Option<Silence>],
+    led: &BTreeSet<i32>,
+) -> Option<(i32, Silence)> {
     let longest = |all: bool| {
         let those = (0..).zip(outages).filter(|(partition, _)| all || led.contains(partition));
-        those.filter_map(|(_, silence)| *silence).max_by_key(Silence::length_us)
+        those.filter_map(|(index, it)| Some((index, (*it)?))).max_by_key(|(_, it)| it.length_us())
     };
     longest(false).or_else(|| longest(true))
 }
@@ -69,33 +41,6 @@ pub(super) fn partitions(gaps: &[PhaseGap], led: &BTreeSet<i32>) -> Vec<Partitio
         gap_ms: silence.map_or(0.0, |silence| ms(silence.length_us())),
     };
     silences.map(partition).collect()
-}
-
-/// Divides the time from the fault to the end of its outage. Also returns how long before the fault
-/// the outage began. The phases are unknown unless the servers reported a failover in that time.
-pub(super) fn phases(gap: Silence, fault_us: u64, progress: Option<Progress>) -> (f64, Phases) {
-    // Not from the start of the gap: at a low rate, the failover may be over before a record is due.
-    let begin_us = fault_us.min(gap.to_us);
-    let before = ms(begin_us.saturating_sub(gap.from_us));
-    let progress = progress.filter(|it| it.committed_us.or(it.elected_us).is_some());
-    let Some(progress) = progress else { return (before, Phases::default()) };
-    let mut at_us = begin_us;
-    let mut until = |moment_us: Option<u64>| {
-        let end_us = moment_us.unwrap_or(at_us).clamp(at_us, gap.to_us);
-        let length = ms(end_us - at_us);
-        at_us = end_us;
-        Some(length)
-    };
-    let phases = Phases {
-        detect: until(progress.suspected_us),
-        elect: until(progress.elected_us),
-        load: until(progress.loaded_us),
-        decide: until(progress.decided_us),
-        commit: until(progress.committed_us),
-        publish: until(progress.applied_us),
-        first_ack: until(Some(gap.to_us)),
-    };
-    (before, phases)
 }
 
 /// Acknowledgements per second and the maximum latency, in steps of equal length around the fault.
@@ -173,7 +118,7 @@ pub(super) fn ms(us: u64) -> f64 {
     round(us as f64 / 1000.0)
 }
 
-fn round(value: f64) -> f64 {
+pub(super) fn round(value: f64) -> f64 {
     (value * 10.0).round() / 10.0
 }
 
@@ -182,80 +127,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn phases_add_up_to_the_gap() {
-        let gap = Silence { from_us: 90_000, to_us: 200_000 };
-        let progress = Progress {
-            suspected_us: Some(103_000),
-            decided_us: Some(104_000),
-            committed_us: Some(108_000),
-            applied_us: Some(110_000),
-            ..Progress::default()
-        };
-        let (before, phases) = phases(gap, 100_000, Some(progress));
-        let parts = [phases.detect, phases.elect, phases.load, phases.decide, phases.commit];
-        assert_eq!(parts.map(Option::unwrap), [3.0, 0.0, 0.0, 1.0, 4.0]);
-        assert_eq!((before, phases.publish, phases.first_ack), (10.0, Some(2.0), Some(90.0)));
-    }
-
-    #[test]
     fn the_gap_of_a_bystander_does_not_hide_that_of_the_fault() {
         let silence = |to_us| Some(Silence { from_us: 0, to_us });
         let outages = [silence(7000), silence(9000), None];
         let longest_of = |led: &[i32]| longest_led(&outages, &led.iter().copied().collect());
-        assert_eq!((longest_of(&[0, 2]), longest_of(&[])), (silence(7000), silence(9000)));
-    }
-
-    #[test]
-    fn phases_are_measured_or_unknown_but_never_made_up() {
-        let late_record = Silence { from_us: 40_000, to_us: 90_000 };
-        let progress =
-            Progress { suspected_us: Some(3000), committed_us: Some(8000), ..Progress::default() };
-        let (_, found) = phases(late_record, 0, Some(progress));
-        assert_eq!((found.detect, found.commit), (Some(3.0), Some(5.0)));
-        assert_eq!(phases(late_record, 0, Some(Progress::default())).1, Phases::default());
-    }
-
-    #[test]
-    fn only_what_led_to_the_end_of_the_gap_counts() {
-        let milestones = [
-            ("elected", 5),
-            ("suspected", 20),
-            ("decided", 21),
-            ("committed", 25),
-            ("applied", 27),
-            // The broker comes back.
-            ("decided", 80),
-            ("committed", 85),
-        ];
-        let milestones = milestones.map(|(name, at_us)| (name.to_owned(), at_us));
-        let progress = Progress::towards(60, 10, &milestones);
-        assert_eq!((progress.elected_us, progress.suspected_us), (None, Some(20)));
-        assert_eq!((progress.committed_us, progress.applied_us), (Some(25), Some(27)));
-    }
-
-    #[test]
-    fn a_cluster_notices_that_its_controller_is_dead_before_it_elects_another_one() {
-        let milestones = [
-            ("suspected", 20),
-            ("elected", 24),
-            ("loaded", 30),
-            // The broker that died together with the controller.
-            ("suspected", 31),
-            ("decided", 32),
-            ("committed", 35),
-        ];
-        let milestones = milestones.map(|(name, at_us)| (name.to_owned(), at_us));
-        let progress = Progress::towards(60, 10, &milestones);
-        assert_eq!((progress.suspected_us, progress.elected_us), (Some(20), Some(24)));
-        assert_eq!((progress.loaded_us, progress.decided_us), (Some(30), Some(32)));
-    }
-
-    #[test]
-    fn a_gap_that_was_over_before_the_news_has_no_later_phases() {
-        let gap = Silence { from_us: 0, to_us: 100_000 };
-        let late = Progress { committed_us: Some(300_000), ..Progress::default() };
-        let (before, phases) = phases(gap, 50_000, Some(late));
-        assert_eq!((before, phases.commit, phases.first_ack), (50.0, Some(50.0), Some(0.0)));
+        assert_eq!(
+            (longest_of(&[0, 2]), longest_of(&[])),
+            (Some(0).zip(silence(7000)), Some(1).zip(silence(9000)))
+        );
     }
 
     #[test]

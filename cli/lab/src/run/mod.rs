@@ -4,6 +4,7 @@
 //!  Experiment ──> run: for every repeat and system
 //!                   inject ──> System (processes, Network)       admin, metadata_watcher, cost watch
 //!                   Load ──> History ──> checker ──> proof (self-test)
+//!                   recording ──> explanation (critical path), replay
 //!                   measures ──> Cycle ──> Folder ──> report
 //! ```
 //!
@@ -17,6 +18,7 @@ mod confirm;
 mod cost;
 pub mod cycle;
 mod describe;
+mod explanation;
 mod folder;
 mod host;
 mod inject;
@@ -24,7 +26,9 @@ mod invocation;
 mod measures;
 mod metadata_watcher;
 mod proof;
+mod recording;
 mod repeat;
+mod replay;
 mod replicas;
 mod setup;
 mod switch;
@@ -49,10 +53,12 @@ use topics::Topics;
 
 pub use conditions::Conditions;
 pub(crate) use conditions::shown_value;
+pub use explanation::CriticalPath;
 pub use folder::{Folder, RunOptions, read_history};
 pub(crate) use folder::{read_experiment, read_json, write_json};
 pub use host::Host;
 pub use invocation::Invocation;
+pub use replay::Replay;
 pub use setup::{DURABILITY_KEYS, Setup};
 
 /// The definition of a run.
@@ -257,7 +263,10 @@ async fn one(
     let id = system.id();
     let say = |what: &str| told(Moment::Told { system: &id, repeat: number, what });
     let (mut cycle, history) = match repeat.run(&say).await {
-        Ok((cycle, history)) => (cycle, Some(history)),
+        Ok((cycle, history, events)) => {
+            plan.folder.keep_events(&cycle, &events)?;
+            (cycle, Some(history))
+        }
         Err(error) => (repeat::without_result(&repeat, &error), None),
     };
     cycle.ended_ms = jiff::Timestamp::now().as_millisecond();

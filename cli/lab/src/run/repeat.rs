@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use client::Client;
 use cluster::{Mode, Role, ServerId};
+use critical_path::{Outage, Recorded};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use recorder::PartitionId;
 
 use super::admin::{Answers, Requests};
 use super::conditions::Conditions;
@@ -18,9 +20,11 @@ use super::cost::Meter;
 use super::cycle::{
     Anomaly, Broken, Checks, Cost, Cycle, Event, Gaps, Group, Judge, Offending, Unobserved,
 };
+use super::explanation::CriticalPath;
 use super::inject::{Injected, Injector, Notice, wait_until_healthy};
-use super::measures::Progress;
 use super::metadata_watcher::{Hit, MetadataWatcher, Said};
+use super::recording::{Collector, Recording};
+use super::replay::{Replay, Sources};
 use super::setup::Setup;
 use super::topics::{self, Topics};
 use super::verdict::Weighing;
@@ -30,7 +34,7 @@ use crate::experiment::{Experiment, Limits, Measure, Profile};
 use crate::gap::Silence;
 use crate::load::{Load, LoadOptions, LoadReport, Retention, settings};
 use crate::publisher::lock;
-use crate::system::{Milestone, System};
+use crate::system::System;
 use history::{FinalRead, History, Judgement};
 
 /// How long a cluster may take to be healthy before the first fault and after the last one.
@@ -70,8 +74,9 @@ struct Evidence {
     complete: Result<Duration>,
     admin: Answers,
     said: Said,
-    /// The milestones that the servers reported, as name and time since the start of the run.
-    milestones: Option<Vec<(String, u64)>>,
+    recording: Option<Recording>,
+    /// When the observation ended.
+    end_us: u64,
     cost: Cost,
     /// Descriptions of where replicas diverge.
     replicas_differ: Vec<String>,
@@ -85,7 +90,10 @@ struct Evidence {
 impl Repeat<'_> {
     /// Runs the repeat, and reports progress to `told`. An error means that there is nothing to verify: the cluster was
     /// unhealthy beforehand, or the fault could not be injected.
-    pub(super) async fn run(&self, told: &(dyn Fn(&str) + Sync)) -> Result<(Cycle, History)> {
+    pub(super) async fn run(
+        &self,
+        told: &(dyn Fn(&str) + Sync),
+    ) -> Result<(Cycle, History, Vec<Recorded>)> {
         let system = self.system.as_ref();
         let unhealthy = "the cluster was not healthy before the first fault";
         wait_until_healthy(system, self.health_timeout()).await.context(unhealthy)?;
@@ -102,7 +110,7 @@ impl Repeat<'_> {
             let cycle = self
                 .weigh(&evidence)
                 .with_context(|| format!("cannot verify the results of {system}"))?;
-            Ok((cycle, evidence.load.history))
+            Ok((cycle, evidence.load.history, evidence.recording.unwrap_or_default().events))
         });
         topics::delete(system, vec![topic]).await;
         judged
@@ -144,6 +152,7 @@ impl Repeat<'_> {
         let group = settings::group_id(topic);
         let admin = Requests::begin(bootstrap.clone(), topic.to_owned(), clock);
         let metadata_watcher = MetadataWatcher::begin(&bootstrap, topic, &group, clock);
+        let collector = Collector::begin(self.system, topic, clock);
         let meter = Meter::begin(self.system);
         let injector = Injector {
             system: self.system,
@@ -207,17 +216,16 @@ impl Repeat<'_> {
         if is_gone {
             load.topic_is_gone();
         }
-        let outages = lock(&measured).outages(clock.now_us());
+        let end_us = clock.now_us();
+        let outages = lock(&measured).outages(end_us);
         let mut unobserved = Unobserved::default();
         let (admin, said, cost) =
             (admin.end().await, metadata_watcher.end(), meter.end(&mut unobserved));
         unobserved.add_if(admin.changes_lost.is_none(), "changes_lost");
         unobserved.add_if(!said.saw_offsets(), "committed_back");
         unobserved.add_if(said.leaders.is_empty(), "two_leaders");
-        let milestones = system.milestones().await.map(|all| {
-            let moment = |it: &Milestone| Some((it.event.clone(), clock.at_unix_us(it.unix_us)?));
-            all.iter().filter_map(moment).collect()
-        });
+        let recording = collector.end().await;
+        unobserved.add_if(recording.as_ref().is_some_and(|it| it.overflowed), "events");
         told("reading back all records");
         let mut load = load.stop_and_check().await?;
         if is_gone {
@@ -241,7 +249,8 @@ impl Repeat<'_> {
             complete,
             admin,
             said,
-            milestones,
+            recording,
+            end_us,
             cost,
             replicas_differ,
             setup,
@@ -357,15 +366,10 @@ impl Repeat<'_> {
         .judge();
         let partitions = measures::partitions(&load.write_gaps, &led);
         let outage = measures::longest_led(&evidence.outages, &led);
-        let (before_ms, phases_ms) = outage.map_or_else(Default::default, |outage| {
-            let origin_us = origin_us(faults, outage);
-            let milestones = evidence.milestones.as_ref();
-            let progress = milestones.map(|it| Progress::towards(outage.to_us, origin_us, it));
-            // A controller election alone explains an admin gap, but gives no partition a leader.
-            let is_admin = self.experiment.measure == Measure::Admin;
-            let progress = progress.filter(|it| is_admin || it.committed_us.is_some());
-            measures::phases(outage, origin_us, progress)
-        });
+        let (critical_path, replay) = self.explain(evidence, outage, fault_us);
+        let outage = outage.map(|(_, it)| it);
+        let before_us =
+            outage.map_or(0, |it| origin_us(faults, it).min(it.to_us).saturating_sub(it.from_us));
         // The close-up is of the fault, even if a later stall was longer.
         let writes_resumed = outage.filter(|_| self.experiment.measure == Measure::Writes);
         let writes_resumed_us = writes_resumed.or(write).map_or(fault_us, |it| it.to_us);
@@ -385,8 +389,8 @@ impl Repeat<'_> {
             read_back: load.final_read_complete,
             offending: offending(load, said, fault_us),
             checks,
-            before_ms,
-            phases_ms,
+            before_ms: measures::ms(before_us),
+            phases_ms: critical_path.as_ref().map(CriticalPath::summary).unwrap_or_default(),
             close_up: measures::close_up(acks, fault_us, &partitions, writes_resumed_us),
             partitions,
             timeline: measures::timeline(acks, fault_us),
@@ -402,7 +406,44 @@ impl Repeat<'_> {
             group,
             anomalies,
             conditions: Some(evidence.conditions.clone()),
+            critical_path,
+            replay: Some(replay),
         })
+    }
+
+    fn explain(
+        &self,
+        evidence: &Evidence,
+        outage: Option<(i32, Silence)>,
+        first_fault_us: u64,
+    ) -> (Option<CriticalPath>, Replay) {
+        let Evidence { recording, faults, load, said, end_us, .. } = evidence;
+        let (index, stall) =
+            outage.unwrap_or((0, Silence { from_us: first_fault_us, to_us: first_fault_us }));
+        let (fault_us, Silence { from_us, to_us }) = (origin_us(faults, stall), stall);
+        let partition = PartitionId { topic: self.topics.of_repeat(self.number).into(), index };
+        let path = outage.and(recording.as_ref()).map(|it| {
+            CriticalPath::find(
+                &it.events,
+                self.experiment.measure,
+                &partition,
+                Outage { fault_us, from_us, to_us },
+            )
+        });
+        let leaders = said.leaders.iter().filter(|((it, _), _)| *it == index);
+        let leaders = leaders.map(|((_, epoch), (leader, at_us))| {
+            (*at_us, format!("saw broker {leader} as the leader in epoch {epoch} when the lab polled the metadata"))
+        });
+        let sources = Sources {
+            recording: recording.as_ref(),
+            faults,
+            client_events: leaders.chain(load.producer_errors.clone()).collect(),
+            partition: index,
+            fault_us,
+            resumed_us: to_us,
+            end_us: *end_us,
+        };
+        (path, sources.replay())
     }
 }
 
@@ -553,5 +594,7 @@ pub(super) fn without_result(repeat: &Repeat<'_>, error: &anyhow::Error) -> Cycl
         group: None,
         anomalies: Vec::new(),
         conditions: None,
+        critical_path: None,
+        replay: None,
     }
 }

@@ -8,24 +8,19 @@ use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use client::Bootstrap;
 use cluster::{
-    BadDisk, LocalCluster, Mode, Network, Role, Server, ServerId, Status, Target, UpOptions, Which,
+    BadDisk, LocalCluster, Mode, Network, Role, ServerId, Status, Target, UpOptions, Which,
     find_binaries,
 };
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::{
-    Capabilities, ELECTION, ENSEMBLE, HEARTBEAT, Milestone, REBALANCE_DELAY, REPLICA_LAG, SESSION,
-    Signal, System, Timeout, healthy, session_settings, timeouts_of_janus,
+    Capabilities, ELECTION, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG, SESSION, Signal,
+    System, Timeout, healthy, session_settings, timeouts_of_janus,
 };
 use crate::disk;
 use crate::experiment::{Experiment, Timeouts};
 
-/// The timeout for fetching one server's milestones.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// The retry backoff of a mode switch.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -95,16 +90,6 @@ impl Janus {
             _folder: folder,
         })
     }
-}
-
-/// Asks a server for its last milestones.
-async fn events(endpoint: &str) -> Result<Vec<Milestone>> {
-    let mut stream = TcpStream::connect(endpoint).await?;
-    stream.write_all(b"GET /events HTTP/1.1\r\n\r\n").await?;
-    let mut answer = String::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("malformed HTTP response")?;
-    Ok(serde_json::from_str(body)?)
 }
 
 #[async_trait]
@@ -278,19 +263,9 @@ impl System for Janus {
         self.cluster.state().is_ok_and(|state| state.mode == Mode::ZooKeeper)
     }
 
-    async fn milestones(&self) -> Option<Vec<Milestone>> {
-        let state = self.cluster.state().ok()?;
-        let alive = state.servers.iter().filter(|server| server.is_alive());
-        let told = alive.filter_map(Server::metrics_endpoint).map(|endpoint| async move {
-            tokio::time::timeout(ANSWER_TIMEOUT, events(&endpoint)).await.ok()?.ok()
-        });
-        let told = futures::future::join_all(told).await;
-        if told.iter().all(Option::is_none) {
-            return None;
-        }
-        let mut all: Vec<Milestone> = told.into_iter().flatten().flatten().collect();
-        all.sort_by_key(|milestone| milestone.unix_us);
-        Some(all)
+    fn recorders(&self) -> Vec<(ServerId, String)> {
+        let servers = self.cluster.state().map(|it| it.servers).unwrap_or_default();
+        servers.iter().filter_map(|it| Some((it.id, it.metrics_endpoint()?))).collect()
     }
 
     fn settings(&self) -> Vec<(String, String)> {

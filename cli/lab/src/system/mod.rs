@@ -37,17 +37,6 @@ pub enum Signal {
     Resume,
 }
 
-/// A step of a failover, as a server reports it at `/events`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Milestone {
-    /// `suspected`, `elected`, `loaded`, `decided`, `committed` or `applied`.
-    pub event: String,
-    /// The subject of the event.
-    pub of: String,
-    /// When, in microseconds since 1970.
-    pub unix_us: u64,
-}
-
 /// A timeout that takes part in failure detection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeout {
@@ -166,9 +155,9 @@ pub trait System: Send + Sync {
         bail!("{} does not support mode switching", self.name())
     }
 
-    /// The failover milestones of its servers. `None` if the system does not report any.
-    async fn milestones(&self) -> Option<Vec<Milestone>> {
-        None
+    /// The address at which each server's flight recorder can be read. Empty if the system has none.
+    fn recorders(&self) -> Vec<(ServerId, String)> {
+        Vec::new()
     }
 
     /// The settings to list in the report.

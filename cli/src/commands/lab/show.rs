@@ -127,8 +127,8 @@ fn table(report: &Report) -> Table {
     }
     let phases = report.systems.iter().filter_map(|system| {
         let median = system.median.as_ref()?;
-        let known = median.phases_ms.named().into_iter();
-        let known = known.filter_map(|(name, ms)| Some(format!("{name} {:.0} ms", ms?)));
+        let known = median.critical_path.as_ref()?.phases_ms.iter().filter(|(_, ms)| **ms >= 0.5);
+        let known = known.map(|(phase, ms)| format!("{} {ms:.0} ms", phase.label().0));
         let known = known.collect::<Vec<_>>().join(", ").to_lowercase();
         let repeat = median.repeat;
         (!known.is_empty()).then(|| format!("{}, repeat {repeat}: {known}", system.name))

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
+use recorder::{Cursor, Event, Scope};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -423,6 +424,18 @@ impl grpc::controller_server::Controller for ControllerService {
         Ok(Response::new(OfferMetadataReply {}))
     }
 
+    async fn read_events(
+        &self,
+        request: Request<grpc::ReadEventsRequest>,
+    ) -> Result<Response<grpc::ReadEventsReply>, Status> {
+        self.access.require_role(&request, "ReadEvents", &[Role::Broker])?;
+        let grpc::ReadEventsRequest { cluster_id, process, after } = request.into_inner();
+        self.check_cluster(&cluster_id)?;
+        let page = recorder::read(Cursor { process, after }, &[Scope::Cluster]);
+        let page = serde_json::to_vec(&page).expect("plain data is valid JSON").into();
+        Ok(Response::new(grpc::ReadEventsReply { controller_id: self.id, page }))
+    }
+
     async fn report_usage(
         &self,
         request: Request<grpc::UsageReport>,
@@ -479,6 +492,7 @@ impl ControllerService {
             want_shutdown: request.want_shutdown,
             read_only: request.read_only,
         };
+        recorder::record(Event::Heartbeat { broker: id });
         if let Some(revival) = self.heartbeats.beat(&beat, published.offset) {
             // The response renews the broker's lease as of the offset that it carries. That offset
             // must include any pending fencing of the broker, so wait for the current decisions.
@@ -512,6 +526,7 @@ impl ControllerService {
     /// Decides and commits one command for a heartbeat. Returns `None` if this controller is not
     /// active, and `Some(None)` if the command was rejected or must wait for the next heartbeat.
     async fn apply(&self, command: Command) -> Option<Option<Offset>> {
+        recorder::record(Event::Requested { cause: crate::events::cause_of(&command) });
         let name = format!("{command:?}");
         match self.decide(&self.urgent, vec![command]).await {
             Ok(RequestResult { offset, outcomes, .. }) => match outcomes.into_iter().next() {

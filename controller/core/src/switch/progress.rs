@@ -32,6 +32,8 @@ impl Step {
             Self::Serving => "serving: the copy is complete",
         };
         tracing::info!("Switch to generation {generation}, {what}");
+        let step = format!("{self:?}").to_lowercase();
+        recorder::record(recorder::Event::SwitchStep { generation, step });
     }
 }
 

@@ -8,6 +8,7 @@ mod features;
 mod groups;
 mod membership;
 mod polling;
+mod probe;
 mod reading;
 mod runbook;
 mod security;
@@ -29,7 +30,7 @@ use tokio::time::sleep;
 
 use self::wire::{Failure, Wire};
 use self::writing::Session;
-pub use self::{reading::BATCH_BYTES_MAX, runbook::Runbook, writing::decode};
+pub use self::{probe::Probe, reading::BATCH_BYTES_MAX, runbook::Runbook, writing::decode};
 use crate::cluster::{Metadata, id_of};
 use crate::history::{History, Operation, Producer, Step};
 use crate::judge::{Access, Evidence, LAST_READER, OPERATOR, now};

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::fs;
 
-use tests::manual::{Example, examples};
+use tests::manual::{Example, examples, missing_lines};
 use tests::{Machines, Mode, Program, binaries, eventually, host, with_secured_machines_in};
 
 const RECOVERY: &str = "docs/operations/recovery.md";
@@ -74,8 +74,8 @@ impl<'a> Operator<'a> {
         operator
     }
 
-    /// `targets` has the machines for each step that runs on machines.
-    fn follow(&self, steps: &[Example], targets: &[&[usize]]) {
+    /// `targets` has the machines for each step that runs on machines. Returns the last output.
+    fn follow(&self, steps: &[Example], targets: &[&[usize]]) -> String {
         let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
         let shell = || {
             let shell = Program::new("bash").variable("PATH", &path);
@@ -83,10 +83,11 @@ impl<'a> Operator<'a> {
         };
         let variables =
             Vec::from_iter(self.variables.iter().map(|(name, value)| format!("{name}={value}")));
-        let mut targets = targets.iter();
+        let (mut targets, mut output) = (targets.iter(), String::new());
         for step in steps {
             if !step.is_for_machine {
-                eprintln!("$ {}{}", step.commands, step.check(shell));
+                output = step.check(shell);
+                eprintln!("$ {}{output}", step.commands);
                 continue;
             }
             for number in *targets.next().expect("machines for every such step") {
@@ -95,6 +96,7 @@ impl<'a> Operator<'a> {
             }
         }
         assert_eq!(targets.next(), None);
+        output
     }
 
     fn produce(&self) {
@@ -149,8 +151,15 @@ impl<'a> Operator<'a> {
     }
 
     fn recover_quorum(&self) {
-        let steps = steps(RECOVERY, "Lost quorum");
-        self.follow(&steps[..3], &[ALL]);
+        let mut steps = steps(RECOVERY, "Lost quorum");
+        // The manual shows a recovery from a broker's copy. That of the surviving controller may be newer.
+        let of_broker = std::mem::take(&mut steps[2].shown);
+        let of_controller = of_broker
+            .replace("no responding broker had received", "only lost or silent servers had");
+        let output = self.follow(&steps[..3], &[ALL]);
+        let shown =
+            if output.contains("recovered from broker") { of_broker } else { of_controller };
+        assert_eq!(missing_lines(&shown, &output), [] as [&str; 0], "{output}");
         self.machines.wait_for_status("the missing voters are reported", |status| {
             status["health"] == "degraded" && status["problems"].to_string().contains("has 1 voter")
         });

@@ -3,11 +3,14 @@
 //! `verdict` has the result and its evidence, `results` the measurements, and `setup` the conditions.
 
 mod conditions;
+mod phases;
+mod replay;
 mod results;
 mod setup;
 mod verdict;
 
 use maud::{Markup, html};
+use serde_json::json;
 
 use super::data::{MedianRepeat, Report, SystemReport};
 use super::page::{Cell, Frame, not_covered, who};
@@ -45,14 +48,19 @@ impl Single<'_> {
         let main: Markup = html! {
             (self.hero())
             @if !passed { (self.anomalies()) (self.records()) (self.events()) (self.checks()) }
-            (self.setup()) (conditions::section_of(self.report)) (self.over_time()) (self.spread()) (self.phases()) (self.partitions())
+            (self.setup()) (conditions::section_of(self.report)) (self.over_time()) (self.spread())
+            (phases::section_of(self.report)) (replay::section_of(&self.report.systems)) (self.partitions())
             @if passed { (self.checks()) (self.anomalies()) }
             (self.proof()) (self.cost()) (not_covered(&self.report.not_shown)) (self.again())
         };
+        let systems = self.report.systems.iter().map(|it| {
+            let timeline = it.median.as_ref().map(|it| &it.timeline);
+            json!({ "id": it.id, "median": { "timeline": timeline }, "replayed": it.replayed })
+        });
         let frame = Frame {
             title: format!("{experiment}: {verdict}. Janus failover report"),
             top: [experiment.clone(), self.report.when()],
-            data: Some(serde_json::json!({ "systems": self.report.systems })),
+            data: Some(json!({ "systems": Vec::from_iter(systems) })),
         };
         frame.around(main)
     }

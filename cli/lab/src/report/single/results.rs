@@ -1,4 +1,4 @@
-//! The measurements of a run: throughput, gaps, failover phases and resource usage.
+//! The measurements of a run: throughput, gaps and resource usage.
 
 use client::words::{list, plural, thousands};
 use maud::{Markup, html};
@@ -112,29 +112,6 @@ impl Single<'_> {
             (table(&head, &rows, None))
         };
         section("spread", "Results by repeat", body)
-    }
-
-    pub(super) fn phases(&self) -> Markup {
-        let mut medians = self.medians();
-        medians.retain(|(_, repeat)| repeat.phases_ms.detect.is_some());
-        if medians.is_empty() {
-            return html! {};
-        }
-        let decided = list(medians.iter().map(|(system, repeat)| {
-            let parts = repeat.phases_ms.named();
-            let until: f64 = parts.iter().take(6).filter_map(|(_, length)| *length).sum();
-            format!("{} with {}", ms(until), system.name)
-        }));
-        let finding = match self.experiment.measure {
-            Measure::Admin => format!("The failover was complete after {decided}."),
-            _ => format!(
-                "New leaders took over after {decided}. Clients spent the remaining time \
-                 discovering them."
-            ),
-        };
-        let detail = format!("the repeat with the median {}", gap_of(self.experiment.measure));
-        let chart = figure("Phases after the fault", &detail, figures::phases(&medians));
-        section("phases", "Failover phases", html! { (lead(finding)) (chart) })
     }
 
     pub(super) fn partitions(&self) -> Markup {

@@ -1,0 +1,77 @@
+//! Tells the flight recorder when a leader first accepts and commits records after a change.
+
+use partition_log::Reason;
+use recorder::{Event, PartitionId, ReplicaSample, record};
+use replica_state::Role;
+
+use super::Partition;
+
+/// The events that a leader has yet to record. It exists only until they have happened.
+pub(super) struct Trace {
+    partition: PartitionId,
+    /// The high watermark that acknowledges a record from before the change.
+    waiting_offset: Option<i64>,
+    /// The end offset of the first batch after the change.
+    appended_offset: Option<i64>,
+}
+
+impl Trace {
+    #[cold]
+    pub(super) fn appended(&mut self, end_offset: i64) {
+        if self.appended_offset.is_none() {
+            self.appended_offset = Some(end_offset);
+            record(Event::FirstAppend { partition: self.partition.clone(), end_offset });
+        }
+    }
+
+    /// Takes the current high watermark. Returns whether the trace is complete.
+    #[cold]
+    pub(super) fn advanced(&mut self, offset: i64) -> bool {
+        let is_complete = self.appended_offset.is_some_and(|it| it <= offset);
+        if is_complete || self.waiting_offset.take_if(|it| *it <= offset).is_some() {
+            record(Event::HighWatermarkAdvanced { partition: self.partition.clone(), offset });
+        }
+        is_complete
+    }
+}
+
+impl Partition {
+    pub(crate) fn recorded_id(&self) -> PartitionId {
+        PartitionId { topic: self.id.topic.clone(), index: self.id.partition }
+    }
+
+    /// Call it before a change is applied that may let blocked writes through.
+    pub(crate) fn begin_trace(&self) {
+        let mut state = self.lock_quietly();
+        let next = state.replica.high_watermark() + 1;
+        let is_waiting = state.replica.leader(-1).is_ok() && next <= state.log_end_offset();
+        state.trace = Some(Box::new(Trace {
+            partition: self.recorded_id(),
+            waiting_offset: is_waiting.then_some(next),
+            appended_offset: None,
+        }));
+    }
+
+    pub(super) fn record_truncation(&self, from: i64, to: i64, reason: Reason) {
+        if to < from {
+            record(Event::Truncated {
+                partition: self.recorded_id(),
+                from,
+                to,
+                reason: reason.to_string(),
+            });
+        }
+    }
+
+    /// `None` if the log is gone or locked. The lock may be held for as long as a disk hangs.
+    pub fn sample(&self) -> Option<ReplicaSample> {
+        let state = self.state.try_lock().ok()?;
+        Some(ReplicaSample {
+            partition: self.id.partition,
+            is_leader: matches!(state.replica.role(), Role::Leader(_)),
+            leader_epoch: state.replica.leader_epoch(),
+            log_end_offset: state.log.as_ref()?.log_end_offset(),
+            high_watermark: state.replica.high_watermark(),
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! Reports the leader and ISR changes of a metadata update to the flight recorder.
+
+use metadata::{ClusterImage, Partition, Record};
+use recorder::{Event, LeaderState, Position, record};
+
+use crate::broker::Broker;
+
+/// The maximum number of partitions that get their own events in one update. With up to four events
+/// each, they fit into the recorder's ring.
+const PARTITIONS_MAX: usize = 256;
+
+/// Call it before the update is applied. Returns the event to record afterwards, unless the update
+/// changes no partition.
+pub(super) fn trace(
+    broker: &Broker,
+    known: &ClusterImage,
+    records: &[Record],
+    position: Position,
+) -> Option<Event> {
+    let (mut partitions, mut leading, mut traced) = (0, 0, 0);
+    for record in records {
+        let Record::Partition(after) = record else { continue };
+        partitions += 1;
+        if after.leader == Some(broker.options.id) {
+            leading += 1;
+            if traced < PARTITIONS_MAX && trace_partition(broker, known, after, position).is_some()
+            {
+                traced += 1;
+            }
+        }
+    }
+    let omitted = leading - traced;
+    (partitions > 0).then_some(Event::MetadataApplied { position, partitions, leading, omitted })
+}
+
+/// Skips partitions that never had a record, so that many idle ones do not displace those in use.
+fn trace_partition(
+    broker: &Broker,
+    known: &ClusterImage,
+    after: &Partition,
+    position: Position,
+) -> Option<()> {
+    let topic = known.topics.get(&after.id.topic)?;
+    let replica = broker.replicas.find(topic.id, after.id.partition).ok()?;
+    replica.offsets().ok().filter(|it| it.log_end_offset > 0)?;
+    let min_isr = replica.min_isr().min(after.replicas.len());
+    let [before, after] = [known.partitions.get(&after.id)?, after].map(|it| LeaderState {
+        leader: it.leader,
+        leader_epoch: it.leader_epoch,
+        isr: it.isr.to_vec(),
+    });
+    if before.leader != after.leader || before.isr != after.isr {
+        let may_unblock = after.may_unblock(&before, min_isr);
+        let partition = replica.recorded_id();
+        record(Event::PartitionChanged { partition, position, before, after, min_isr });
+        if may_unblock {
+            replica.begin_trace();
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,120 @@
+//! Turns the active controller's recorded events into entries of the event list.
+//!
+//! Polling the metadata misses an outage that ends between two polls. The recorder keeps it, with its time and cause.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use client::words::{count, duration};
+use recorder::{BrokerFailure, Cursor, Event, Page};
+
+/// The number of controller processes whose cursors are kept.
+const CURSORS_MAX: usize = 16;
+
+/// The time, whether it is a failure, and the text.
+pub(crate) type Line = (u64, bool, String);
+
+#[derive(Debug, Default)]
+pub(crate) struct Recorded {
+    /// The latest first. A controller that becomes active again returns events that were already read.
+    cursors: VecDeque<Cursor>,
+    failures: BTreeMap<i32, BrokerFailure>,
+    fenced_at_ms: BTreeMap<i32, u64>,
+}
+
+impl Recorded {
+    pub(crate) fn cursor(&self) -> Cursor {
+        self.cursors.front().copied().unwrap_or_default()
+    }
+
+    pub(crate) fn read(&mut self, now_ms: u64, controller: i32, page: Page) -> Vec<Line> {
+        let known = self.cursors.iter().position(|it| it.process == page.next.process);
+        let read = known.and_then(|it| self.cursors.remove(it)).map_or(0, |it| it.after);
+        self.cursors.push_front(page.next);
+        self.cursors.truncate(CURSORS_MAX);
+        let mut lines = Vec::new();
+        if page.overflowed && known == Some(0) {
+            lines.push((now_ms, true, format!("Some events of controller {controller} were lost")));
+        }
+        for entry in page.events.into_iter().filter(|it| read < it.sequence) {
+            let at_ms =
+                now_ms.saturating_sub(page.uptime_us.saturating_sub(entry.uptime_us) / 1000);
+            lines.extend(
+                self.describe(at_ms, controller, &entry.event)
+                    .map(|(bad, text)| (at_ms, bad, text)),
+            );
+        }
+        lines
+    }
+
+    fn describe(&mut self, at_ms: u64, controller: i32, event: &Event) -> Option<(bool, String)> {
+        Some(match *event {
+            Event::BrokerFailed { broker, cause } => {
+                self.failures.insert(broker, cause);
+                return None;
+            }
+            Event::BrokerFenced { broker } => {
+                self.fenced_at_ms.insert(broker, at_ms);
+                let cause = self.failures.remove(&broker).map(|it| format!(": {it}"));
+                (true, format!("Broker {broker} lost{}", cause.unwrap_or_default()))
+            }
+            Event::BrokerUnfenced { broker } => {
+                self.failures.remove(&broker);
+                let away =
+                    self.fenced_at_ms.remove(&broker).map(|it| duration(at_ms.saturating_sub(it)));
+                let what = away.map_or("joined".into(), |it| format!("is back after {it}"));
+                (false, format!("Broker {broker} {what}"))
+            }
+            Event::LeadersMoved { from, to: Some(to), partitions } => {
+                let from = from.map(|it| format!(" from broker {it}")).unwrap_or_default();
+                (false, format!("Broker {to} took over {}{from}", count(partitions, "partition")))
+            }
+            Event::LeadersMoved { .. } | Event::ZookeeperSessionEnded => {
+                (true, format!("Controller {controller} {event}"))
+            }
+            Event::Loaded { position, .. } => {
+                (false, format!("Controller {controller} is active in epoch {}", position.epoch))
+            }
+            Event::ElectionStarted { .. }
+            | Event::VoteRequested { .. }
+            | Event::ControllerZnodeCreated { .. }
+            | Event::SwitchStep { .. } => (false, format!("Controller {controller} {event}")),
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use recorder::Entry;
+
+    use super::*;
+
+    #[test]
+    fn an_outage_between_two_reads_is_listed_once_with_its_time_and_cause() {
+        let events = [
+            Event::BrokerFailed { broker: 2, cause: BrokerFailure::ProcessExited },
+            Event::BrokerFenced { broker: 2 },
+            Event::BrokerUnfenced { broker: 2 },
+        ];
+        let entry = |(sequence, event)| Entry {
+            sequence,
+            uptime_us: sequence * 500_000,
+            unix_us: 0,
+            event,
+        };
+        let page = Page {
+            next: Cursor { process: 7, after: 3 },
+            uptime_us: 10_000_000,
+            events: (1..).zip(events).map(entry).collect(),
+            ..Page::default()
+        };
+        let mut recorded = Recorded::default();
+        let expected = [
+            (41_000, true, "Broker 2 lost: its process has exited".to_owned()),
+            (41_500, false, "Broker 2 is back after 500 ms".to_owned()),
+        ];
+        assert_eq!(recorded.read(50_000, 101, page.clone()), expected);
+        recorded.read(51_000, 102, Page::default());
+        assert_eq!(recorded.read(52_000, 101, page), []);
+    }
+}

@@ -1,0 +1,39 @@
+//! The path of a metadata change that a client requested.
+
+use recorder::Event;
+
+use crate::control::{Commit, add_election};
+use crate::path::{Builder, Outage, Path, Phase};
+use crate::recording::{CLOCK_ERROR_US, Recorded, of_server};
+
+/// Explains an interval in which no admin request succeeded. `events` is in chronological order.
+pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
+    let (events, mut path) = (outage.select(events), Builder::new(outage));
+    let completed = events.iter().filter_map(|it| match it.event {
+        Event::RequestForwarded { position, took_us } => Some((it, position, took_us)),
+        _ => None,
+    });
+    // The response just before the stall may seem to lie within it.
+    let mut completed = completed.filter(|(it, ..)| outage.from_us + CLOCK_ERROR_US < it.at_us);
+    let Some((response, position, took_us)) = completed.next() else { return path.finish() };
+    let has_election = add_election(&mut path, events, position.epoch, response.at_us);
+    let mut own = of_server(events, response.server, response.at_us);
+    if let Some(connected) = own.rfind(|it| it.event == Event::ControllerConnected) {
+        let phase = if has_election { Phase::Publish } else { Phase::Unexplained };
+        path.until(
+            phase,
+            connected,
+            &["broker.heartbeat.interval.ms"][..usize::from(has_election)],
+        );
+    }
+    path.skip_unrelated();
+    // Without an election, the events do not show why earlier requests failed.
+    let phase = if has_election { Phase::Client } else { Phase::Unexplained };
+    let received = "received the request that succeeded";
+    path.step(phase, response.at_us.saturating_sub(took_us), &response.server, &received, &[]);
+    if let Some(commit) = events.iter().filter_map(Commit::of).find(|it| it.position == position) {
+        commit.add_to(&mut path, events);
+        path.until(Phase::Publish, response, &[]);
+    }
+    path.finish()
+}

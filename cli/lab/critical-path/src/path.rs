@@ -1,0 +1,179 @@
+//! The result: consecutive steps that cover an outage.
+
+use serde::{Deserialize, Serialize};
+
+use crate::recording::{CLOCK_ERROR_US, Recorded, between};
+
+/// What a client was waiting for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    Downtime,
+    Detect,
+    Elect,
+    Load,
+    Decide,
+    Commit,
+    Publish,
+    IsrRecovery,
+    Client,
+    Replicate,
+    Unexplained,
+}
+
+impl Phase {
+    pub const ALL: [Self; 11] = [
+        Self::Downtime,
+        Self::Detect,
+        Self::Elect,
+        Self::Load,
+        Self::Decide,
+        Self::Commit,
+        Self::Publish,
+        Self::IsrRecovery,
+        Self::Client,
+        Self::Replicate,
+        Self::Unexplained,
+    ];
+
+    /// The name, and a short explanation.
+    pub fn label(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Downtime => ("Downtime", "until a required server was back"),
+            Self::Detect => ("Detect", "until the failure was detected"),
+            Self::Elect => ("Elect", "until a controller was elected"),
+            Self::Load => ("Load", "until it had loaded the metadata"),
+            Self::Decide => ("Decide", "until it had chosen the change"),
+            Self::Commit => ("Commit", "until the change was committed"),
+            Self::Publish => ("Publish", "until the broker had applied it"),
+            Self::IsrRecovery => ("ISR recovery", "until enough replicas caught up"),
+            Self::Client => ("Client", "until a request reached the broker"),
+            Self::Replicate => ("Replicate", "until the ISR had the records"),
+            Self::Unexplained => ("Unexplained", "no event accounts for this time"),
+        }
+    }
+}
+
+/// A stall that a client observed.
+#[derive(Clone, Copy, Debug)]
+pub struct Outage {
+    /// When the fault was injected.
+    pub fault_us: u64,
+    /// When the client began to wait. At a low rate, that may be after the failover.
+    pub from_us: u64,
+    pub to_us: u64,
+}
+
+impl Outage {
+    /// The events that can be part of the path.
+    pub(crate) fn select(self, events: &[Recorded]) -> &[Recorded] {
+        between(events, self.fault_us.saturating_sub(CLOCK_ERROR_US), self.to_us + CLOCK_ERROR_US)
+    }
+}
+
+/// The time until one event. Times count from the fault.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Step {
+    pub phase: Phase,
+    pub from_us: u64,
+    pub to_us: u64,
+    /// Where the event happened, such as `broker 2` or `client`.
+    pub server: String,
+    /// What that server did.
+    pub event: String,
+    /// The settings that bound the step.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<String>,
+}
+
+/// The critical path of an outage.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Path {
+    pub steps: Vec<Step>,
+}
+
+impl Path {
+    /// The total time in a phase.
+    pub fn us(&self, phase: Phase) -> u64 {
+        self.of(phase).map(Step::length_us).sum()
+    }
+
+    pub fn of(&self, phase: Phase) -> impl Iterator<Item = &Step> {
+        self.steps.iter().filter(move |it| it.phase == phase)
+    }
+
+    pub fn total_us(&self) -> u64 {
+        self.steps.iter().map(Step::length_us).sum()
+    }
+}
+
+impl Step {
+    pub fn length_us(&self) -> u64 {
+        self.to_us - self.from_us
+    }
+}
+
+/// Collects steps in causal order.
+pub(crate) struct Builder {
+    outage: Outage,
+    now_us: u64,
+    steps: Vec<Step>,
+}
+
+impl Builder {
+    pub(crate) fn new(outage: Outage) -> Self {
+        let outage = Outage { fault_us: outage.fault_us.min(outage.to_us), ..outage };
+        Self { outage, now_us: outage.fault_us, steps: Vec::new() }
+    }
+
+    /// Adds a step that ends at an event.
+    pub(crate) fn until(&mut self, phase: Phase, end: &Recorded, settings: &[&str]) {
+        self.step(phase, end.at_us, &end.server, &end.event, settings);
+    }
+
+    /// Skips a step that was over before the previous one: it ran in parallel, and delayed nothing.
+    pub(crate) fn step(
+        &mut self,
+        phase: Phase,
+        at_us: u64,
+        server: &dyn ToString,
+        event: &dyn ToString,
+        settings: &[&str],
+    ) {
+        let (server, event) = (server.to_string(), event.to_string());
+        let to_us = at_us.clamp(self.now_us, self.outage.to_us);
+        let is_listed = || self.steps.iter().any(|it| it.server == server && it.event == event);
+        if at_us + CLOCK_ERROR_US < self.now_us || to_us == self.now_us && is_listed() {
+            return;
+        }
+        self.steps.push(Step {
+            phase,
+            from_us: self.now_us - self.outage.fault_us,
+            to_us: to_us - self.outage.fault_us,
+            server,
+            event,
+            settings: settings.iter().map(|it| (*it).to_owned()).collect(),
+        });
+        self.now_us = to_us;
+    }
+
+    /// Whether the last step ended within an interval.
+    pub(crate) fn is_during(&self, from_us: u64, to_us: u64) -> bool {
+        (from_us.saturating_sub(CLOCK_ERROR_US)..to_us).contains(&self.now_us)
+    }
+
+    /// Starts the path where the client began to wait, unless an event links it to the fault.
+    pub(crate) fn skip_unrelated(&mut self) {
+        if self.steps.is_empty() {
+            self.now_us = self.outage.from_us.clamp(self.now_us, self.outage.to_us);
+        }
+    }
+
+    /// No server can observe the time between its last event and the client's success.
+    pub(crate) fn finish(mut self) -> Path {
+        self.skip_unrelated();
+        self.step(Phase::Unexplained, self.outage.to_us, &"client", &"made progress again", &[]);
+        Path { steps: self.steps }
+    }
+}

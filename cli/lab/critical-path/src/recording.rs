@@ -1,0 +1,49 @@
+//! The events of all servers on one clock.
+
+use std::fmt;
+
+use recorder::Event;
+use serde::Serialize;
+
+/// How far the converted time of an event may be off.
+pub(crate) const CLOCK_ERROR_US: u64 = 2000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Server {
+    Controller(i32),
+    Broker(i32),
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Controller(id) => write!(f, "controller {id}"),
+            Self::Broker(id) => write!(f, "broker {id}"),
+        }
+    }
+}
+
+/// An event, and the server that recorded it.
+#[derive(Clone, Debug, Serialize)]
+pub struct Recorded {
+    pub at_us: u64,
+    pub server: Server,
+    #[serde(flatten)]
+    pub event: Event,
+}
+
+/// The part of a chronological list that lies between two times, inclusive.
+pub(crate) fn between(events: &[Recorded], from_us: u64, to_us: u64) -> &[Recorded] {
+    let later = &events[events.partition_point(|it| it.at_us < from_us)..];
+    &later[..later.partition_point(|it| it.at_us <= to_us)]
+}
+
+/// The events of one server up to a time.
+pub(crate) fn of_server(
+    events: &[Recorded],
+    server: Server,
+    to_us: u64,
+) -> impl DoubleEndedIterator<Item = &Recorded> + Clone {
+    between(events, 0, to_us).iter().filter(move |it| it.server == server)
+}

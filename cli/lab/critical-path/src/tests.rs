@@ -1,0 +1,179 @@
+//! Paths through recordings in which the order of events alone suggests a wrong cause.
+
+use recorder::{
+    BrokerFailure, Cause, ControllerFailure, Epoch, Event, LeaderState, PartitionId, Position,
+};
+
+use super::Phase::*;
+use super::*;
+
+const CONTROLLER: Server = Server::Controller(101);
+const LEADER: Server = Server::Broker(2);
+const EPOCH: Epoch = Epoch { generation: 1, term: 2 };
+
+type Events = Vec<(u64, Server, Event)>;
+
+fn partition() -> PartitionId {
+    PartitionId { topic: "orders".into(), index: 0 }
+}
+
+fn position(offset: u64) -> Position {
+    Position { epoch: EPOCH, offset }
+}
+
+fn commit(at_ms: u64, cause: Cause) -> (u64, Server, Event) {
+    let event = Event::Committed {
+        position: position(at_ms),
+        causes: vec![Cause::Other, cause],
+        records: 1,
+        decide_us: 1000,
+        commit_us: 4000,
+        changes_brokers: true,
+    };
+    (at_ms + 5, CONTROLLER, event)
+}
+
+/// Decides in 1 ms, commits in 4 and publishes in 5. The first member of an ISR is the leader.
+fn change(at_ms: u64, cause: Cause, before: &[i32], after: &[i32]) -> Events {
+    let [before, after] = [before, after].map(|isr| LeaderState {
+        leader: isr.first().copied(),
+        leader_epoch: 1,
+        isr: isr.into(),
+    });
+    let position = position(at_ms);
+    let mut events = vec![
+        commit(at_ms, cause),
+        (
+            at_ms + 9,
+            LEADER,
+            Event::PartitionChanged { partition: partition(), position, before, after, min_isr: 2 },
+        ),
+        (
+            at_ms + 10,
+            LEADER,
+            Event::MetadataApplied { position, partitions: 1, leading: 1, omitted: 0 },
+        ),
+    ];
+    if let Cause::Fence { broker } = cause {
+        let cause = BrokerFailure::SessionExpired { silent_ms: at_ms };
+        events.insert(0, (at_ms, CONTROLLER, Event::BrokerFailed { broker, cause }));
+    }
+    events
+}
+
+fn write(at_ms: u64) -> Events {
+    vec![
+        (at_ms, LEADER, Event::FirstAppend { partition: partition(), end_offset: 7 }),
+        (at_ms + 3, LEADER, Event::HighWatermarkAdvanced { partition: partition(), offset: 7 }),
+    ]
+}
+
+fn election() -> Events {
+    vec![
+        (20, CONTROLLER, Event::ElectionStarted { cause: ControllerFailure::ProcessExited }),
+        (24, CONTROLLER, Event::Elected { epoch: EPOCH }),
+        (30, CONTROLLER, Event::Loaded { position: position(0), partitions: 1 }),
+    ]
+}
+
+fn recording(events: &[Events]) -> Vec<Recorded> {
+    let events = events.concat().into_iter();
+    events.map(|(at_ms, server, event)| Recorded { at_us: at_ms * 1000, server, event }).collect()
+}
+
+fn outage(from_ms: u64, to_ms: u64) -> Outage {
+    Outage { fault_us: 0, from_us: from_ms * 1000, to_us: to_ms * 1000 }
+}
+
+fn explain(events: &[Events], to_ms: u64) -> Path {
+    let path = of_writes(&recording(events), &partition(), outage(0, to_ms));
+    assert_eq!(path.total_us(), to_ms * 1000, "the phases add up to the outage");
+    path
+}
+
+fn phases(path: &Path) -> Vec<(Phase, u64)> {
+    Phase::ALL.into_iter().map(|it| (it, path.us(it) / 1000)).filter(|(_, ms)| *ms > 0).collect()
+}
+
+#[test]
+fn a_client_that_waits_for_the_old_leader_is_not_a_slow_decision() {
+    let failover = change(3000, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let unfenced = vec![commit(20_000, Cause::Unfence { broker: 1 })];
+    let rejoined = change(20_100, Cause::AlterPartition { broker: 2 }, &[2, 3], &[2, 3, 1]);
+    let path = explain(&[failover, unfenced, rejoined, write(20_500)], 20_503);
+    assert_eq!(
+        phases(&path),
+        [(Detect, 3000), (Decide, 1), (Commit, 4), (Publish, 5), (Client, 17_490), (Replicate, 3)]
+    );
+    assert_eq!(path.steps[0].settings, ["broker.session.timeout.ms"]);
+}
+
+#[test]
+fn writes_below_the_minimum_isr_wait_for_isr_recovery() {
+    let failover = change(200, Cause::Fence { broker: 1 }, &[1, 2], &[2]);
+    let rejoined = change(5000, Cause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
+    let path = explain(&[failover, rejoined, write(5100)], 5103);
+    assert_eq!([Detect, IsrRecovery, Client].map(|it| path.us(it) / 1000), [200, 4790, 90]);
+}
+
+#[test]
+fn an_isr_shrink_has_no_new_leader_and_no_client_phase() {
+    let shrink = change(3000, Cause::Fence { broker: 1 }, &[2, 1, 3], &[2, 3]);
+    let path = explain(&[shrink, write(3007).split_off(1), write(3011)], 3011);
+    assert_eq!(
+        phases(&path),
+        [(Detect, 3000), (Decide, 1), (Commit, 4), (Publish, 5), (Unexplained, 1)]
+    );
+    assert!(path.steps.iter().all(|it| !it.event.contains("became the leader")));
+}
+
+#[test]
+fn a_new_controller_is_elected_before_it_detects_the_broker() {
+    let path =
+        explain(&[election(), change(80, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3])], 90);
+    let steps: Vec<_> = path.steps.iter().map(|it| (it.phase, it.to_us / 1000)).take(4).collect();
+    assert_eq!(steps, [(Detect, 20), (Elect, 24), (Load, 30), (Detect, 80)]);
+}
+
+#[test]
+fn the_time_before_a_missing_link_is_unexplained() {
+    let failover = || change(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let unexplained_ms = |events: &[Events]| explain(events, 203).us(Unexplained) / 1000;
+    assert_eq!(unexplained_ms(&[failover(), write(200)]), 0);
+    assert_eq!(unexplained_ms(&[failover().split_off(1), write(200)]), 100);
+    assert_eq!(unexplained_ms(&[failover().split_off(2), write(200)]), 110);
+    assert_eq!(unexplained_ms(&[failover()]), 93);
+    let of_another_broker = change(100, Cause::Fence { broker: 4 }, &[1, 2, 3], &[2, 3]);
+    assert_eq!(unexplained_ms(&[of_another_broker, write(200)]), 110);
+}
+
+#[test]
+fn only_events_before_the_end_of_the_outage_count() {
+    let events =
+        recording(&[change(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]), write(400)]);
+    assert_eq!(phases(&of_writes(&events, &partition(), outage(40, 50))), [(Unexplained, 10)]);
+    // The first record was due only after the failover.
+    assert_eq!(of_writes(&events, &partition(), outage(399, 403)).us(Detect), 100_000);
+}
+
+#[test]
+fn an_admin_request_waits_for_its_broker_to_find_the_new_controller() {
+    let request = vec![
+        (70, LEADER, Event::ControllerConnected),
+        commit(70, Cause::Other),
+        (78, LEADER, Event::RequestForwarded { position: position(70), took_us: 75_000 }),
+    ];
+    let path = of_admin_requests(&recording(&[election(), request]), outage(0, 78));
+    assert_eq!(
+        phases(&path),
+        [(Detect, 20), (Elect, 4), (Load, 6), (Decide, 1), (Commit, 4), (Publish, 43)]
+    );
+}
+
+#[test]
+fn a_stall_after_the_failover_is_not_attributed_to_it() {
+    let events =
+        recording(&[change(40, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]), write(70)]);
+    let path = of_writes(&events, &partition(), outage(92, 125));
+    assert_eq!([path.total_us(), path.us(Unexplained)], [33_000; 2]);
+}

@@ -1,0 +1,198 @@
+//! The path of a write to one partition.
+
+use recorder::{BrokerFailure, Cause, Event, LeaderState, PartitionId, Position};
+
+use crate::control::{Commit, ZOOKEEPER_SESSION, add_election};
+use crate::path::{Builder, Outage, Path, Phase};
+use crate::recording::{CLOCK_ERROR_US, Recorded, Server, of_server};
+
+/// A `PartitionChanged` event that may have let blocked writes through.
+struct Change<'a> {
+    recorded: &'a Recorded,
+    position: Position,
+    before: &'a LeaderState,
+    after: &'a LeaderState,
+    min_isr: usize,
+}
+
+/// Explains an interval in which a partition acknowledged no record. `events` is in chronological order.
+pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -> Path {
+    let (events, mut path) = (outage.select(events), Builder::new(outage));
+    let own: Vec<&Recorded> =
+        events.iter().filter(|it| it.event.partition() == Some(partition)).collect();
+    let changes: Vec<Change<'_>> = own.iter().filter_map(|it| Change::of(it)).collect();
+    let Some(last) = changes.iter().max_by_key(|it| it.position) else { return path.finish() };
+    let leader = last.recorded.server;
+    let since = changes.iter().filter(|it| it.is_election()).map(|it| it.position).max();
+    let progress = own.iter().skip_while(|it| !std::ptr::eq(**it, last.recorded));
+    let progress: Vec<&Recorded> = progress.copied().filter(|it| it.server == leader).collect();
+    let append = progress.iter().find(|it| matches!(it.event, Event::FirstAppend { .. }));
+    let advances =
+        progress.iter().filter(|it| matches!(it.event, Event::HighWatermarkAdvanced { .. }));
+    // The failover does not explain a stall that began after the partition had committed new records.
+    let has_recovered = |it: &&Recorded| {
+        append.is_some_and(|append| append.at_us <= it.at_us)
+            && it.at_us + CLOCK_ERROR_US < outage.from_us
+    };
+    if advances.clone().next_back().is_some_and(has_recovered) {
+        return path.finish();
+    }
+    for change in changes.iter().filter(|it| since <= Some(it.position)) {
+        change.add_to(&mut path, events);
+    }
+    // If the ISR only shrank, the producer's requests were already waiting on this leader.
+    let is_released = since.is_none() && last.min_isr <= last.before.isr.len();
+    let release = advances
+        .clone()
+        .next()
+        .filter(|it| is_released && append.is_none_or(|append| it.at_us <= append.at_us));
+    if let (Some(append), None) = (append, release) {
+        path.until(Phase::Client, append, &[]);
+    }
+    if let Some(advance) = release.or(advances.clone().next_back()) {
+        path.until(Phase::Replicate, advance, &[]);
+    }
+    path.finish()
+}
+
+impl<'a> Change<'a> {
+    fn of(recorded: &'a Recorded) -> Option<Self> {
+        let Event::PartitionChanged { position, before, after, min_isr, .. } = &recorded.event
+        else {
+            return None;
+        };
+        let change = Self { recorded, position: *position, before, after, min_isr: *min_isr };
+        after.may_unblock(before, *min_isr).then_some(change)
+    }
+
+    fn is_election(&self) -> bool {
+        self.before.leader != self.after.leader
+    }
+
+    fn removes(&self, broker: i32) -> bool {
+        self.before.isr.contains(&broker) && !self.after.isr.contains(&broker)
+            || self.is_election() && self.before.leader == Some(broker)
+    }
+
+    /// How well a command explains this change: 0 not at all, 2 if it names a broker whose role changed.
+    fn fit(&self, cause: Cause) -> u8 {
+        match cause {
+            Cause::Fence { broker }
+            | Cause::Register { broker }
+            | Cause::ControlledShutdown { broker }
+            | Cause::ReplicaState { broker }
+                if self.removes(broker) =>
+            {
+                2
+            }
+            Cause::Unfence { broker } | Cause::ReplicaState { broker }
+                if self.before.leader.is_none() && self.after.leader == Some(broker) =>
+            {
+                2
+            }
+            Cause::AlterPartition { broker } if self.before.leader == Some(broker) => 1,
+            Cause::Election | Cause::Recovery | Cause::Reconcile if self.is_election() => 1,
+            _ => 0,
+        }
+    }
+
+    fn add_to(&self, path: &mut Builder, events: &[Recorded]) {
+        let (leader, position) = (self.recorded.server, self.position);
+        let applied = of_server(events, leader, u64::MAX).filter_map(|it| match it.event {
+            Event::MetadataApplied { position, .. } => Some((position, it.at_us)),
+            _ => None,
+        });
+        // One update can carry several commits.
+        let previous = applied.clone().map(|(it, _)| it).rfind(|it| *it < position);
+        let commits = events.iter().filter_map(Commit::of);
+        let commits = commits.filter(|it| previous < Some(it.position) && it.position <= position);
+        let found = commits
+            .filter_map(|it| Some((*it.causes.iter().max_by_key(|it| self.fit(**it))?, it)))
+            .filter(|(cause, _)| self.fit(*cause) > 0)
+            .max_by_key(|(cause, _)| self.fit(*cause));
+        let phase = match found {
+            Some((cause, commit)) => {
+                let is_new =
+                    add_election(path, events, commit.position.epoch, commit.recorded.at_us);
+                if !(is_new && cause == Cause::Reconcile) {
+                    self.add_cause(path, events, &commit, cause);
+                }
+                commit.add_to(path, events);
+                Phase::Publish
+            }
+            None => Phase::Unexplained,
+        };
+        // Metadata responses name the new leader once the whole update is applied. The partition
+        // itself may serve earlier.
+        let published = applied.clone().find(|(it, _)| *it == position);
+        let served = of_server(events, leader, u64::MAX).find(|it| {
+            self.recorded.at_us < it.at_us
+                && it.event.partition() == self.recorded.event.partition()
+        });
+        let at_us = published.map(|(_, at_us)| served.map_or(at_us, |it| it.at_us.min(at_us)));
+        path.step(phase, at_us.unwrap_or(self.recorded.at_us), &leader, &self.recorded.event, &[]);
+    }
+
+    /// Adds the steps until the controller had the command.
+    fn add_cause(
+        &self,
+        path: &mut Builder,
+        events: &[Recorded],
+        commit: &Commit<'_>,
+        cause: Cause,
+    ) {
+        let controller = commit.recorded.server;
+        let mut earlier = of_server(events, controller, commit.decided_us);
+        let trigger = earlier.rfind(|it| match it.event {
+            Event::BrokerFailed { broker, cause: BrokerFailure::Restarted } => {
+                cause == Cause::Register { broker }
+            }
+            Event::BrokerFailed { broker, .. } => cause == Cause::Fence { broker },
+            Event::Requested { cause: requested } => requested == cause,
+            _ => false,
+        });
+        let is_expansion = self.before.isr.iter().all(|it| !self.removes(*it));
+        let (phase, settings): (Phase, &[&str]) = match (cause, trigger.map(|it| &it.event)) {
+            (_, Some(Event::BrokerFailed { cause, .. })) => match cause {
+                BrokerFailure::SessionExpired { .. } => {
+                    (Phase::Detect, &["broker.session.timeout.ms"])
+                }
+                BrokerFailure::ZnodeDeleted => (Phase::Detect, &[ZOOKEEPER_SESSION]),
+                _ => (Phase::Detect, &[]),
+            },
+            (Cause::Fence { .. } | Cause::ControlledShutdown { .. }, Some(_)) => {
+                (Phase::Detect, &[])
+            }
+            (Cause::ReplicaState { broker }, _) if self.removes(broker) => (Phase::Detect, &[]),
+            (Cause::Unfence { .. } | Cause::ReplicaState { .. } | Cause::Recovery, _) => {
+                add_restart(path, events, self.recorded.server, commit.began_us);
+                (Phase::Downtime, &[])
+            }
+            (Cause::AlterPartition { .. }, _) if is_expansion => {
+                (Phase::IsrRecovery, &["min.insync.replicas"])
+            }
+            (Cause::AlterPartition { .. }, _) => {
+                (Phase::Detect, &["replica.lag.time.max.ms", "broker.session.timeout.ms"])
+            }
+            _ => (Phase::Unexplained, &[]),
+        };
+        match trigger {
+            Some(trigger) => path.until(phase, trigger, settings),
+            None => path.step(
+                phase,
+                commit.began_us,
+                &controller,
+                &format!("began to process {cause}"),
+                settings,
+            ),
+        }
+    }
+}
+
+fn add_restart(path: &mut Builder, events: &[Recorded], broker: Server, to_us: u64) {
+    for it in of_server(events, broker, to_us) {
+        if matches!(it.event, Event::Started | Event::LogsRecovered { .. }) {
+            path.until(Phase::Downtime, it, &[]);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The replay's controls, and each critical path as a table. `replay.js` draws the lanes.
+
+use maud::{Markup, PreEscaped, html};
+
+use super::phases::bounds;
+use crate::report::charts::ms;
+use crate::report::data::SystemReport;
+use crate::report::page::{Cell, Row, figure, note, section, style_of, table, who};
+use crate::run::CriticalPath;
+
+const SCRIPT: PreEscaped<&str> = PreEscaped(include_str!("replay.js"));
+const STYLE: PreEscaped<&str> = PreEscaped(include_str!("replay.css"));
+
+pub(super) fn section_of(systems: &[SystemReport]) -> Markup {
+    let systems = systems.iter().enumerate();
+    let systems: Vec<_> =
+        systems.filter_map(|(index, it)| Some((index, it, it.replayed.as_ref()?))).collect();
+    if systems.is_empty() {
+        return html! {};
+    }
+    let body = html! {
+        style { (STYLE) }
+        div.controls {
+            input #replay-time type="range" step="any" aria-label="Time since the fault";
+            output #replay-now for="replay-time" {}
+            button #replay-back type="button" { "Previous event" }
+            button #replay-next type="button" { "Next event" }
+            label { input #replay-whole type="checkbox"; " Whole repeat" }
+        }
+        div.pair[systems.len() > 1] { @for (index, system, it) in &systems {
+            @let detail = format!("repeat {}, partition {}", it.repeat, it.replay.partition);
+            (figure(who(&system.id, &system.name), &detail, html! {
+                div class={ "lanes " (style_of(&system.id)) } data-replay=(index) {}
+                @if it.replay.is_partial { (note("Some events are not shown.")) }
+                @if it.critical_path.is_none() { (note("No recorded events explain this repeat.")) }
+            }))
+        } }
+        (note("Bars are the critical path, dots are events, ticks are heartbeats, and shading is a fault. \
+               Offsets are sampled, and each shows the time of its sample."))
+        div.pair[systems.len() > 1] { @for (_, system, it) in &systems {
+            @if let Some(path) = &it.critical_path {
+                (figure(who(&system.id, &system.name), "critical path", steps(system, path)))
+            }
+        } }
+        script type="module" { (SCRIPT) }
+    };
+    section("replay", "Replay", body)
+}
+
+fn steps(system: &SystemReport, path: &CriticalPath) -> Markup {
+    let rows = path.steps.steps.iter().map(|step| -> Row {
+        let event = html! {
+            (step.server) " " (step.event)
+            @if let Some(bounds) = bounds(system, &step.settings) { small { "bounded by " (bounds) } }
+        };
+        let length = Cell::number(ms(step.length_us() as f64 / 1000.0));
+        (false, vec![Cell::text(step.phase.label().0), length, Cell::text(event)])
+    });
+    table(
+        &[Cell::text("Phase"), Cell::number("Time"), Cell::text("Until")],
+        &rows.collect::<Vec<_>>(),
+        Some("path"),
+    )
+}

@@ -1,0 +1,94 @@
+//! The critical path of a repeat's outage, as results store it.
+
+use std::collections::BTreeMap;
+
+use critical_path::{Outage, Path, Phase, Recorded};
+use recorder::PartitionId;
+use serde::{Deserialize, Serialize};
+
+use super::cycle::Phases;
+use super::measures::ms;
+use crate::experiment::Measure;
+
+/// The events that an outage waited for.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CriticalPath {
+    /// The partition whose outage this is. `null` for admin requests.
+    pub partition: Option<i32>,
+    /// The total of each phase.
+    pub phases_ms: BTreeMap<Phase, f64>,
+    /// In order.
+    pub steps: Path,
+}
+
+impl CriticalPath {
+    pub(super) fn find(
+        events: &[Recorded],
+        measure: Measure,
+        partition: &PartitionId,
+        outage: Outage,
+    ) -> Self {
+        let (mut path, partition) = match measure {
+            Measure::Admin => (critical_path::of_admin_requests(events, outage), None),
+            _ => (critical_path::of_writes(events, partition, outage), Some(partition.index)),
+        };
+        // A broker that is detected by a timeout has not closed its clients' connections either.
+        let settings = match path.of(Phase::Detect).any(|it| !it.settings.is_empty()) {
+            true => ["socket.timeout.ms", "topic.metadata.refresh.interval.ms"],
+            false => ["retry.backoff.max.ms", "reconnect.backoff.max.ms"],
+        };
+        for step in
+            path.steps.iter_mut().filter(|it| it.phase == Phase::Client && partition.is_some())
+        {
+            step.settings = settings.map(str::to_owned).into();
+        }
+        Self {
+            partition,
+            phases_ms: Phase::ALL.map(|it| (it, ms(path.us(it)))).into(),
+            steps: path,
+        }
+    }
+
+    /// The total of one phase.
+    pub fn ms(&self, phase: Phase) -> f64 {
+        ms(self.steps.us(phase))
+    }
+
+    /// Whether a change of the metadata ended the outage.
+    pub fn is_failover(&self) -> bool {
+        let required = if self.partition.is_some() { Phase::Commit } else { Phase::Elect };
+        self.steps.of(required).next().is_some()
+    }
+
+    /// The seven phases of `phases_ms`, of which the last takes the remaining time.
+    pub(super) fn summary(&self) -> Phases {
+        if !self.is_failover() {
+            return Phases::default();
+        }
+        let named = [
+            Phase::Detect,
+            Phase::Elect,
+            Phase::Load,
+            Phase::Decide,
+            Phase::Commit,
+            Phase::Publish,
+        ];
+        let rest_us =
+            self.steps.total_us() - named.iter().map(|it| self.steps.us(*it)).sum::<u64>();
+        let [detect, elect, load, decide, commit, publish] = named.map(|it| Some(self.ms(it)));
+        Phases { detect, elect, load, decide, commit, publish, first_ack: Some(ms(rest_us)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn phases_are_unknown_without_a_recorded_failover() {
+        let partition = PartitionId { topic: "orders".into(), index: 0 };
+        let outage = Outage { fault_us: 0, from_us: 40_000, to_us: 90_000 };
+        let path = CriticalPath::find(&[], Measure::Writes, &partition, outage);
+        assert_eq!((path.summary(), path.ms(Phase::Unexplained)), (Phases::default(), 50.0));
+    }
+}

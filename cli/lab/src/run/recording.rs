@@ -1,0 +1,203 @@
+//! Reads the servers' flight recorders throughout a repeat, because a killed server loses its events.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use cluster::{Role, ServerId};
+use critical_path::{Recorded, Server};
+use recorder::{Cursor, Entry, Page, ReplicaSample, Scope};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::publisher::RunClock;
+use crate::system::System;
+
+const READ_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to look for servers that a fault has added.
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_BYTES_MAX: u64 = 8 << 20;
+/// The limit on the events of one process. Routine events may take half of it.
+const EVENTS_MAX: usize = 100_000;
+/// Beyond this many samples of one process, every second one is dropped.
+const SAMPLES_MAX: usize = 4096;
+
+/// What the servers recorded, in microseconds of the run.
+#[derive(Debug, Default)]
+pub(super) struct Recording {
+    /// In chronological order.
+    pub events: Vec<Recorded>,
+    pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
+    /// Whether events are known to be missing.
+    pub overflowed: bool,
+}
+
+/// The pages of one process.
+#[derive(Debug)]
+struct Process {
+    /// The bounds on the time of the run at which the uptime was 0. Each read narrows them, so wall
+    /// clocks do not matter.
+    started_us: (i64, i64),
+    entries: Vec<Entry>,
+    samples: Vec<(u64, Vec<ReplicaSample>)>,
+    overflowed: bool,
+}
+
+/// Reads until it is ended or dropped.
+pub(super) struct Collector {
+    is_ending: Arc<AtomicBool>,
+    task: JoinSet<Recording>,
+}
+
+#[derive(Clone)]
+struct Reader {
+    topic: String,
+    clock: RunClock,
+    is_ending: Arc<AtomicBool>,
+}
+
+impl Collector {
+    pub(super) fn begin(system: &Arc<dyn System>, topic: &str, clock: RunClock) -> Self {
+        let (is_ending, mut task) = (Arc::<AtomicBool>::default(), JoinSet::new());
+        task.spawn(
+            Reader { topic: topic.into(), clock, is_ending: is_ending.clone() }
+                .read_all(system.clone()),
+        );
+        Self { is_ending, task }
+    }
+
+    /// Reads each server once more. `None` if no server has a recorder that responded.
+    pub(super) async fn end(mut self) -> Option<Recording> {
+        self.is_ending.store(true, Ordering::Relaxed);
+        self.task.join_next().await?.ok().filter(|it| !it.events.is_empty())
+    }
+}
+
+impl Reader {
+    async fn read_all(self, system: Arc<dyn System>) -> Recording {
+        let (mut known, mut readers) = (BTreeSet::new(), JoinSet::new());
+        while !self.is_ending.load(Ordering::Relaxed) {
+            for (id, address) in system.recorders().into_iter().filter(|it| known.insert(it.0)) {
+                let reader = self.clone();
+                readers.spawn(async move { (server_of(id), reader.follow(&address).await) });
+            }
+            sleep(DISCOVERY_INTERVAL).await;
+        }
+        let mut recording = Recording::default();
+        for (server, processes) in readers.join_all().await {
+            processes.into_iter().for_each(|it| it.add_to(&mut recording, server));
+        }
+        recording.events.sort_by_key(|it| it.at_us);
+        recording
+    }
+
+    async fn follow(&self, address: &str) -> Vec<Process> {
+        let (mut cursor, mut processes) = (Cursor::default(), Vec::<Process>::new());
+        loop {
+            let (is_last, sent_us) = (self.is_ending.load(Ordering::Relaxed), self.clock.now_us());
+            if let Ok(Ok(mut page)) = timeout(READ_TIMEOUT, self.read(address, cursor)).await {
+                // What the first read misses is older than this repeat.
+                page.overflowed &= !processes.is_empty();
+                page.events
+                    .retain(|it| it.event.partition().is_none_or(|it| *it.topic == self.topic));
+                if std::mem::replace(&mut cursor, page.next).process != page.next.process {
+                    processes.push(Process::new());
+                }
+                if let Some(process) = processes.last_mut() {
+                    process.add(page, sent_us, self.clock.now_us());
+                }
+            }
+            if is_last {
+                return processes;
+            }
+            sleep(READ_INTERVAL).await;
+        }
+    }
+
+    async fn read(&self, address: &str, Cursor { process, after }: Cursor) -> Result<Page> {
+        let mut stream = TcpStream::connect(address).await?;
+        let query = format!("process={process}&after={after}&topic={}", self.topic);
+        stream.write_all(format!("GET /recorder?{query} HTTP/1.1\r\n\r\n").as_bytes()).await?;
+        let mut response = String::new();
+        stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
+        let (_, body) = response.split_once("\r\n\r\n").context("malformed HTTP response")?;
+        Ok(serde_json::from_str(body)?)
+    }
+}
+
+impl Process {
+    fn new() -> Self {
+        Self {
+            started_us: (i64::MIN, i64::MAX),
+            entries: Vec::new(),
+            samples: Vec::new(),
+            overflowed: false,
+        }
+    }
+
+    fn add(&mut self, page: Page, sent_us: u64, received_us: u64) {
+        let [earliest, latest] = [sent_us, received_us].map(|it| it as i64 - page.uptime_us as i64);
+        self.started_us = (self.started_us.0.max(earliest), self.started_us.1.min(latest));
+        self.overflowed |= page.overflowed;
+        for entry in page.events {
+            let limit =
+                if entry.event.scope() == Scope::Routine { EVENTS_MAX / 2 } else { EVENTS_MAX };
+            match self.entries.len() < limit {
+                true => self.entries.push(entry),
+                false => self.overflowed = true,
+            }
+        }
+        if self.samples.len() == SAMPLES_MAX {
+            self.samples = self.samples.drain(..).step_by(2).collect();
+        }
+        self.samples.push((page.uptime_us, page.replicas));
+    }
+
+    fn add_to(self, recording: &mut Recording, server: Server) {
+        let started_us = self.started_us.0.midpoint(self.started_us.1);
+        let convert = |uptime_us: u64| uptime_us.checked_add_signed(started_us);
+        let events = self.entries.into_iter();
+        recording.events.extend(events.filter_map(|it| {
+            Some(Recorded { at_us: convert(it.uptime_us)?, server, event: it.event })
+        }));
+        let samples =
+            self.samples.into_iter().filter_map(|(at_us, it)| Some((convert(at_us)?, it)));
+        recording.samples.entry(server).or_default().extend(samples);
+        recording.overflowed |= self.overflowed;
+    }
+}
+
+fn server_of(server: ServerId) -> Server {
+    if server.role == Role::Broker {
+        Server::Broker(server.id)
+    } else {
+        Server::Controller(server.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use recorder::Event;
+
+    use super::*;
+
+    #[test]
+    fn the_quickest_read_places_the_events_whatever_the_wall_clock_says() {
+        let mut process = Process::new();
+        let entry = |uptime_us| Entry { sequence: 1, uptime_us, unix_us: 0, event: Event::Started };
+        process.add(
+            Page { uptime_us: 9000, events: vec![entry(10), entry(8500)], ..Page::default() },
+            900,
+            50_000,
+        );
+        process.add(Page { uptime_us: 68_000, ..Page::default() }, 59_950, 60_050);
+        let mut recording = Recording::default();
+        process.add_to(&mut recording, Server::Broker(1));
+        assert_eq!(Vec::from_iter(recording.events.iter().map(|it| it.at_us)), [500]);
+    }
+}

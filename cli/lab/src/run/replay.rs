@@ -1,0 +1,191 @@
+//! Reduces a recording to what the report's replay shows: a bounded lane per server.
+
+use std::collections::BTreeMap;
+
+use critical_path::Server;
+use recorder::{Event, Scope};
+use serde::{Deserialize, Serialize};
+
+use super::inject::Injected;
+use super::measures::round;
+use super::recording::Recording;
+
+/// The replay starts this long before the first fault.
+const LEAD_IN_US: u64 = 1_000_000;
+/// The events nearest to the outage that a lane keeps.
+const EVENTS_MAX: usize = 60;
+/// The approximate number of samples and heartbeats in a lane, both during and outside the outage.
+const SAMPLES: u64 = 40;
+/// An event that repeats within this time is shown once.
+const REPETITION_MS: f64 = 1000.0;
+
+/// One repeat over time. Times are in milliseconds since the fault that caused the outage.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Replay {
+    /// The partition whose replicas are shown.
+    pub partition: i32,
+    /// The start and the end of the replay.
+    pub span_ms: (f64, f64),
+    /// When the outage ended.
+    pub outage_ms: f64,
+    /// By name, such as `broker 1` or `client`.
+    pub lanes: BTreeMap<String, Lane>,
+    /// Whether events are left out or were lost.
+    pub is_partial: bool,
+}
+
+/// One server, or the lab's clients.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Lane {
+    /// The start, the end and the description of each fault.
+    pub faults: Vec<(f64, f64, String)>,
+    /// The time and the description of each event.
+    pub events: Vec<(f64, String)>,
+    /// Some of the times at which a controller received this broker's heartbeat.
+    pub heartbeats: Vec<f64>,
+    /// The time, whether the replica leads, its leader epoch, log end offset and high watermark.
+    pub replica: Vec<(f64, bool, i32, i64, i64)>,
+}
+
+/// The inputs of a replay, in microseconds of the run.
+pub(super) struct Sources<'a> {
+    pub recording: Option<&'a Recording>,
+    pub faults: &'a [Injected],
+    pub client_events: Vec<(u64, String)>,
+    pub partition: i32,
+    pub fault_us: u64,
+    pub resumed_us: u64,
+    pub end_us: u64,
+}
+
+impl Sources<'_> {
+    pub(super) fn replay(&self) -> Replay {
+        let mut lanes: BTreeMap<String, Lane> = BTreeMap::new();
+        for fault in self.faults {
+            let [from, to] =
+                [fault.at_us, fault.until_us.unwrap_or(self.end_us)].map(|it| self.ms(it));
+            for server in &fault.servers {
+                lanes.entry(server.to_string()).or_default().faults.push((
+                    from,
+                    to,
+                    fault.what.clone(),
+                ));
+            }
+        }
+        let events = self.client_events.iter().filter(|(at_us, _)| self.start_us() <= *at_us);
+        lanes.entry("client".into()).or_default().events =
+            events.map(|(at_us, text)| (self.ms(*at_us), text.clone())).collect();
+        if let Some(recording) = self.recording {
+            for server in recording.samples.keys() {
+                self.fill(lanes.entry(server.to_string()).or_default(), *server, recording);
+            }
+        }
+        let outage_ms = self.ms(self.resumed_us);
+        let mut is_partial = self.recording.is_some_and(|it| it.overflowed);
+        lanes.values_mut().for_each(|it| is_partial |= limit(&mut it.events, outage_ms));
+        let span_ms = (self.ms(self.start_us()), self.ms(self.end_us));
+        Replay { partition: self.partition, span_ms, outage_ms, lanes, is_partial }
+    }
+
+    fn fill(&self, lane: &mut Lane, server: Server, recording: &Recording) {
+        let events = recording
+            .events
+            .iter()
+            .filter(|it| (self.start_us()..=self.end_us).contains(&it.at_us));
+        let own = events.clone().filter(|it| it.server == server && self.shows(&it.event));
+        lane.events = own.map(|it| (self.ms(it.at_us), it.event.to_string())).collect();
+        let heartbeats =
+            events.filter(|it| matches!(it.event, Event::Heartbeat { broker } if Server::Broker(broker) == server));
+        lane.heartbeats =
+            self.thin(heartbeats.map(|it| (it.at_us, ()))).map(|(at_ms, ())| at_ms).collect();
+        let samples = recording.samples[&server].iter().filter_map(|(at_us, replicas)| {
+            Some((*at_us, replicas.iter().find(|it| it.partition == self.partition)?))
+        });
+        lane.replica = self
+            .thin(samples)
+            .map(|(at_ms, it)| {
+                (at_ms, it.is_leader, it.leader_epoch, it.log_end_offset, it.high_watermark)
+            })
+            .collect();
+    }
+
+    fn shows(&self, event: &Event) -> bool {
+        match event {
+            Event::VoteRequested { .. } | Event::Voted { .. } => true,
+            _ => {
+                event.scope() != Scope::Routine
+                    && event.partition().is_none_or(|it| it.index == self.partition)
+            }
+        }
+    }
+
+    /// Keeps the last item of each interval, so that the last one before a silence survives.
+    fn thin<T>(&self, items: impl Iterator<Item = (u64, T)>) -> impl Iterator<Item = (f64, T)> {
+        let outage_us = self.resumed_us.saturating_sub(self.fault_us);
+        let near = self.fault_us.saturating_sub(outage_us / 5 + 100_000)
+            ..self.resumed_us + outage_us / 5 + 100_000;
+        let interval = move |at_us: u64| match near.contains(&at_us) {
+            true => (true, at_us / ((near.end - near.start) / SAMPLES)),
+            false => (false, at_us / (self.end_us.saturating_sub(self.start_us()) / SAMPLES + 1)),
+        };
+        let mut items = items.filter(|it| self.start_us() <= it.0).peekable();
+        std::iter::from_fn(move || {
+            let mut last = items.next()?;
+            while let Some(next) = items.next_if(|it| interval(it.0) == interval(last.0)) {
+                last = next;
+            }
+            Some((self.ms(last.0), last.1))
+        })
+    }
+
+    fn start_us(&self) -> u64 {
+        self.faults.first().map_or(self.fault_us, |it| it.at_us).saturating_sub(LEAD_IN_US)
+    }
+
+    fn ms(&self, at_us: u64) -> f64 {
+        round((at_us as f64 - self.fault_us as f64) / 1000.0)
+    }
+}
+
+/// Sorts a lane's events, and drops repetitions. Returns whether it had to drop others too.
+fn limit(events: &mut Vec<(f64, String)>, outage_ms: f64) -> bool {
+    events.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let mut shown: BTreeMap<String, f64> = BTreeMap::new();
+    events.retain(|(at_ms, text)| {
+        shown.insert(text.clone(), *at_ms).is_none_or(|it| it + REPETITION_MS < *at_ms)
+    });
+    if events.len() <= EVENTS_MAX {
+        return false;
+    }
+    let distance = |at_ms: f64| (-at_ms).max(at_ms - outage_ms).max(0.0);
+    events.sort_by(|one, other| distance(one.0).total_cmp(&distance(other.0)));
+    events.truncate(EVENTS_MAX);
+    events.sort_by(|one, other| one.0.total_cmp(&other.0));
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_repeat_keeps_the_events_of_its_outage() {
+        let sources = Sources {
+            recording: None,
+            faults: &[],
+            client_events: (0..100_000).map(|it| (it * 10_000, it.to_string())).collect(),
+            partition: 0,
+            fault_us: 5_000_000,
+            resumed_us: 5_200_000,
+            end_us: 1_000_000_000,
+        };
+        let replay = sources.replay();
+        let events = &replay.lanes["client"].events;
+        assert!(replay.is_partial && events.len() == EVENTS_MAX);
+        assert!(events.contains(&(0.0, "500".into())) && events.contains(&(200.0, "520".into())));
+        assert!(
+            sources.thin((0..1_000_000).map(|it| (it * 1000, ()))).count() as u64
+                <= 2 * SAMPLES + 4
+        );
+    }
+}

@@ -1,0 +1,68 @@
+//! Reports the commands and results of commits to the flight recorder and the log.
+
+use imbl::ordmap::DiffItem;
+use metadata::{Broker, ClusterImage, Command};
+use recorder::{Cause, Event, record};
+use tracing::info;
+
+/// The maximum number of causes that one commit lists.
+const CAUSES_MAX: usize = 16;
+
+/// Adds the cause that a command represents, unless it is listed.
+pub(crate) fn add_cause(causes: &mut Vec<Cause>, command: &Command) {
+    let cause = cause_of(command);
+    if causes.len() < CAUSES_MAX && !causes.contains(&cause) {
+        causes.push(cause);
+    }
+}
+
+pub(crate) fn cause_of(command: &Command) -> Cause {
+    match command {
+        Command::FenceBroker { id, .. } | Command::UnregisterBroker { id } => {
+            Cause::Fence { broker: *id }
+        }
+        Command::UnfenceBroker { id, .. } => Cause::Unfence { broker: *id },
+        Command::RegisterBroker(it) => Cause::Register { broker: it.id },
+        Command::BeginControlledShutdown { id, .. } => Cause::ControlledShutdown { broker: *id },
+        Command::AlterPartition(it) => Cause::AlterPartition { broker: it.broker },
+        Command::SetReplicaState(it) => Cause::ReplicaState { broker: it.broker },
+        Command::ElectLeader { .. }
+        | Command::ElectReplica { .. }
+        | Command::BalanceLeaders { .. }
+        | Command::ReassignPartition { .. } => Cause::Election,
+        Command::Recover(_) => Cause::Recovery,
+        Command::Reconcile => Cause::Reconcile,
+        _ => Cause::Other,
+    }
+}
+
+/// Reports the changes to broker registrations.
+pub(crate) fn report_brokers(before: &ClusterImage, after: &ClusterImage) {
+    for change in before.brokers.diff(&after.brokers) {
+        match change {
+            DiffItem::Add(id, broker) => {
+                info!("Registered broker {id} with epoch {}", broker.epoch)
+            }
+            DiffItem::Remove(id, _) => info!("Unregistered broker {id}"),
+            DiffItem::Update { old: (id, old), new: (_, new) } => {
+                match (old.fenced, new.fenced) {
+                    (false, true) => record(Event::BrokerFenced { broker: *id }),
+                    (true, false) => record(Event::BrokerUnfenced { broker: *id }),
+                    _ => {}
+                }
+                let Broker { epoch, .. } = **new;
+                if old.epoch != epoch {
+                    info!(
+                        "Registered broker {id} with epoch {epoch} (previous epoch {})",
+                        old.epoch
+                    );
+                } else if old.fenced != new.fenced {
+                    let state = if new.fenced { "Fenced" } else { "Unfenced" };
+                    info!("{state} broker {id} of epoch {epoch}");
+                } else if new.in_controlled_shutdown && !old.in_controlled_shutdown {
+                    info!("Broker {id} of epoch {epoch} is shutting down");
+                }
+            }
+        }
+    }
+}

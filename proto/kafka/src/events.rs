@@ -1,0 +1,63 @@
+//! JanusEvents, with which a tool reads the active controller's flight recorder through any broker.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+
+use crate::{ApiKey, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, Message, Request};
+
+/// The reader's cursor: the `next` of the last page, or zeros.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EventsRequest {
+    pub process: i64,
+    pub after: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EventsResponse {
+    pub error_code: i16,
+    pub controller_id: i32,
+    /// The JSON document that `/recorder` also serves.
+    pub page: Bytes,
+}
+
+impl Request for EventsRequest {
+    type Response = EventsResponse;
+}
+
+impl Message for EventsRequest {
+    const NAME: &'static str = "EventsRequest";
+    const API_KEY: i16 = ApiKey::JanusEvents.code();
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const FLEXIBLE_FROM: i16 = i16::MAX;
+
+    fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
+        if !Self::VERSIONS.contains(&version) {
+            return Err(d.error(DecodeReason::UnsupportedVersion { message: Self::NAME, version }));
+        }
+        Ok(Self { process: d.i64()?, after: d.i64()? })
+    }
+
+    fn encode(&self, e: &mut Encoder, _version: i16) -> Result<(), EncodeError> {
+        e.i64(self.process);
+        e.i64(self.after);
+        Ok(())
+    }
+}
+
+impl Message for EventsResponse {
+    const NAME: &'static str = "EventsResponse";
+    const API_KEY: i16 = EventsRequest::API_KEY;
+    const VERSIONS: RangeInclusive<i16> = EventsRequest::VERSIONS;
+    const FLEXIBLE_FROM: i16 = i16::MAX;
+
+    fn decode(d: &mut Decoder, _version: i16) -> Result<Self, DecodeError> {
+        Ok(Self { error_code: d.i16()?, controller_id: d.i32()?, page: d.bytes(false)? })
+    }
+
+    fn encode(&self, e: &mut Encoder, _version: i16) -> Result<(), EncodeError> {
+        e.i16(self.error_code);
+        e.i32(self.controller_id);
+        e.bytes(&self.page, false)
+    }
+}

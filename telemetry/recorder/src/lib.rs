@@ -1,0 +1,44 @@
+//! The flight recorder: a bounded, in-memory log of the events that make up a failover.
+//!
+//! `event` has the types and `describe` their sentences. `log` keeps the newest events. Like logging,
+//! the recorder is global to a process. Nothing is recorded per record or per fetch.
+
+mod describe;
+mod event;
+mod log;
+
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+pub use event::{
+    BrokerFailure, Cause, ControllerFailure, Epoch, Event, LeaderState, PartitionId, Position,
+    Scope,
+};
+pub use log::{Cursor, Entry, Page, ReplicaSample};
+
+use log::Log;
+
+static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+static LOG: LazyLock<Mutex<Log>> = LazyLock::new(|| Mutex::new(Log::new(unix_us())));
+
+/// Records that an event happens now.
+pub fn record(event: Event) {
+    log().push(uptime_us(), unix_us(), event);
+}
+
+/// The events of these scopes that follow the cursor, oldest first.
+pub fn read(after: Cursor, scopes: &[Scope]) -> Page {
+    log().read(after, scopes, uptime_us())
+}
+
+fn log() -> MutexGuard<'static, Log> {
+    LOG.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn uptime_us() -> u64 {
+    STARTED.elapsed().as_micros() as u64
+}
+
+fn unix_us() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
+}

@@ -1,0 +1,133 @@
+//! One ring of events per scope, so that a flood of one scope never evicts the events of another.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use crate::event::{Event, Scope};
+
+/// The capacity of each ring.
+const EVENTS_MAX: usize = 1024;
+
+/// A reader's position. A cursor of another process reads from the oldest event.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cursor {
+    /// Identifies the process by its start time.
+    pub process: u64,
+    /// The sequence number of the last event that was read.
+    pub after: u64,
+}
+
+/// An event with its time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Entry {
+    pub sequence: u64,
+    /// By the monotonic clock.
+    pub uptime_us: u64,
+    pub unix_us: u64,
+    #[serde(flatten)]
+    pub event: Event,
+}
+
+/// The result of one read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Page {
+    pub next: Cursor,
+    /// The time of the read, with which a reader converts the times of events to its own clock.
+    pub uptime_us: u64,
+    /// Whether events after the cursor were evicted before this read.
+    pub overflowed: bool,
+    pub events: Vec<Entry>,
+    /// The replicas of the topic that the reader named.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<ReplicaSample>,
+}
+
+/// The state of a replica at the time of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaSample {
+    pub partition: i32,
+    pub is_leader: bool,
+    pub leader_epoch: i32,
+    pub log_end_offset: i64,
+    pub high_watermark: i64,
+}
+
+#[derive(Default)]
+struct Ring {
+    entries: VecDeque<Entry>,
+    /// The sequence number of the last evicted entry.
+    evicted: u64,
+}
+
+pub(crate) struct Log {
+    end: Cursor,
+    rings: [Ring; Scope::ALL.len()],
+}
+
+impl Log {
+    pub(crate) fn new(process: u64) -> Self {
+        Self { end: Cursor { process, after: 0 }, rings: Default::default() }
+    }
+
+    pub(crate) fn push(&mut self, uptime_us: u64, unix_us: u64, event: Event) {
+        let ring = &mut self.rings[event.scope() as usize];
+        if ring.entries.len() == EVENTS_MAX
+            && let Some(oldest) = ring.entries.pop_front()
+        {
+            ring.evicted = oldest.sequence;
+        }
+        self.end.after += 1;
+        ring.entries.push_back(Entry { sequence: self.end.after, uptime_us, unix_us, event });
+    }
+
+    pub(crate) fn read(&self, cursor: Cursor, scopes: &[Scope], uptime_us: u64) -> Page {
+        let after = if cursor.process == self.end.process { cursor.after } else { 0 };
+        let mut page = Page { next: self.end, uptime_us, ..Page::default() };
+        for Ring { entries, evicted } in scopes.iter().map(|it| &self.rings[*it as usize]) {
+            let first = entries.partition_point(|it| it.sequence <= after);
+            page.events.extend(entries.range(first..).cloned());
+            page.overflowed |= after < *evicted;
+        }
+        page.events.sort_by_key(|it| it.sequence);
+        page
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_is_bounded_reported_and_evicts_only_its_own_scope() {
+        let mut log = Log::new(7);
+        log.push(0, 0, Event::Started);
+        (0..100_000).for_each(|broker| log.push(0, 0, Event::Heartbeat { broker }));
+        let page = log.read(Cursor::default(), &Scope::ALL, 0);
+        assert_eq!((page.events.len(), page.overflowed), (EVENTS_MAX + 1, true));
+        assert_eq!(page.events[0].event, Event::Started);
+        assert!(!log.read(Cursor::default(), &[Scope::Cluster], 0).overflowed);
+
+        log.push(0, 0, Event::BrokerFenced { broker: 1 });
+        let next = log.read(page.next, &Scope::ALL, 0);
+        assert_eq!((next.events.len(), next.overflowed), (1, false));
+    }
+
+    #[test]
+    fn the_cursor_of_an_earlier_process_skips_nothing() {
+        let mut log = Log::new(8);
+        log.push(0, 0, Event::Started);
+        assert_eq!(log.read(Cursor { process: 7, after: 50 }, &Scope::ALL, 0).events.len(), 1);
+    }
+
+    #[test]
+    fn the_events_and_causes_of_a_later_release_are_readable() {
+        let parse = |fields: &str| {
+            let json = format!(r#"{{"sequence":1,"uptime_us":2,"unix_us":3,{fields}}}"#);
+            serde_json::from_str::<Entry>(&json).unwrap().event
+        };
+        assert_eq!(parse(r#""event":"future","x":1"#), Event::Unknown);
+        let failed = parse(r#""event":"broker_failed","broker":2,"cause":{"type":"future"}"#);
+        assert_eq!(failed, Event::BrokerFailed { broker: 2, cause: crate::BrokerFailure::Unknown });
+    }
+}

@@ -1,0 +1,166 @@
+//! Checks the lab's critical path: a delay in one step of a failover must show in that phase alone.
+//!
+//! Each failover runs with and without the delay. The delay is a real fault, such as a frozen process,
+//! so the servers do not know which phase it is meant for.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use critical_path::{Outage, Path, Phase, Recorded, Server};
+use recorder::{Cursor, Event, PartitionId, Scope};
+use serde::{Deserialize, Serialize};
+
+use crate::client::{Client, Probe};
+use crate::cluster::{Cluster, Mode, id_of};
+use crate::history::{History, Producer};
+use crate::judge::now;
+use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
+use crate::system_calls::kernel;
+
+pub const HISTORY: &str = "seed 1\ncontrollers 3\ntopic t partitions 1 replicas 1,2,3\n";
+pub const PLANTED: [Phase; 7] = [
+    Phase::Detect,
+    Phase::Elect,
+    Phase::Load,
+    Phase::Commit,
+    Phase::Publish,
+    Phase::IsrRecovery,
+    Phase::Client,
+];
+pub const DELAY_MS: u64 = 500;
+const TOLERANCE_MS: u64 = 100;
+const LEADER: NodeId = 0;
+const FOLLOWERS: [NodeId; 2] = [1, 2];
+const WAIT_MAX: Time = 30 * SECOND;
+
+/// One failover with a delay, which may be 0.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Plant {
+    pub phase: Phase,
+    pub delay_ms: u64,
+}
+
+struct Failover {
+    cluster: Cluster,
+    cursor: Cursor,
+    events: Vec<Recorded>,
+}
+
+/// Describes how each phase has grown, and returns whether only the planted one has.
+pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
+    let growth = Phase::ALL.map(|it| (it, (delayed.us(it) as i64 - plain.us(it) as i64) / 1000));
+    let is_expected = |(phase, ms): &(Phase, i64)| match *phase == planted {
+        true => ms.abs_diff(DELAY_MS as i64) <= TOLERANCE_MS,
+        false => *ms <= TOLERANCE_MS as i64,
+    };
+    let changed =
+        growth.iter().filter(|(_, ms)| *ms != 0).map(|(it, ms)| format!("{it:?} {ms:+} ms"));
+    (growth.iter().all(is_expected), changed.collect::<Vec<_>>().join(", "))
+}
+
+impl Plant {
+    /// Kills the leader of the partition, and explains the producer's outage.
+    pub fn run(self, history: &History, mode: Mode) -> Path {
+        let cluster = Cluster::new(history, "".as_ref(), mode);
+        let mut run = Failover { cluster, cursor: Cursor::default(), events: Vec::new() };
+        run.cluster.start_all();
+        run.wait(5 * SECOND);
+        let probe = run.start_producer(history);
+        run.until(|_| probe.acknowledged.borrow().len() > 100);
+        let (active, layout) = (run.last_elected(), run.cluster.layout.clone());
+        let standbys: Vec<NodeId> = layout.controller_nodes().filter(|it| *it != active).collect();
+        // The servers that a controller needs for a commit.
+        let store = |controller: NodeId| -> Vec<NodeId> {
+            match mode {
+                Mode::Zookeeper => layout.server_nodes().collect(),
+                _ => standbys.iter().copied().filter(|it| *it != controller).collect(),
+            }
+        };
+        let (fault, delay, acknowledged) =
+            (now(), self.delay_ms * MILLISECOND, probe.acknowledged.borrow().len());
+        run.events.clear();
+        run.cluster.kill(LEADER);
+        match self.phase {
+            Phase::Detect => run.freeze(&[active], delay),
+            Phase::Elect => {
+                run.cluster.kill(active);
+                run.freeze(&store(standbys[0]), delay);
+            }
+            Phase::Load => {
+                run.cluster.kill(active);
+                run.until(|events| {
+                    events.iter().any(|it| matches!(it.event, Event::Elected { .. }))
+                });
+                run.freeze(&store(run.last_elected()), delay);
+            }
+            Phase::Commit => run.freeze(&store(active), delay),
+            Phase::Publish => run.freeze(&FOLLOWERS, delay),
+            Phase::IsrRecovery => {
+                run.cluster.kill(FOLLOWERS[1]);
+                run.wait(SECOND + delay);
+                run.cluster.start(FOLLOWERS[1]);
+            }
+            _ => probe.backoff.set(Duration::from_nanos(delay)),
+        }
+        run.until(|_| probe.acknowledged.borrow().len() > acknowledged);
+        let to_us = probe.acknowledged.borrow()[acknowledged] / 1000;
+        let outage = Outage { fault_us: fault / 1000, from_us: fault / 1000, to_us };
+        critical_path::of_writes(&run.events, &PartitionId { topic: "t".into(), index: 0 }, outage)
+    }
+}
+
+impl Failover {
+    fn start_producer(&mut self, history: &History) -> Rc<Probe> {
+        let probe = Rc::new(Probe::default());
+        let (brokers, metadata, shared) =
+            (self.cluster.bootstrap(), self.cluster.metadata.clone(), probe.clone());
+        let history = Rc::new(history.clone());
+        let mut client =
+            Client::new(1, Producer::Once, brokers, history, Rc::default(), metadata, None);
+        self.cluster.world.start(self.cluster.layout.client_node(), async move {
+            client.produce_continuously("t", &shared).await
+        });
+        probe
+    }
+
+    fn last_elected(&self) -> NodeId {
+        let elected = self.events.iter().rfind(|it| matches!(it.event, Event::Elected { .. }));
+        let server = elected.expect("a controller was elected").server;
+        let mut nodes = self.cluster.layout.controller_nodes();
+        nodes
+            .find(|it| Server::Controller(id_of(*it)) == server)
+            .expect("only controllers are elected")
+    }
+
+    fn freeze(&mut self, nodes: &[NodeId], time: Time) {
+        nodes.iter().for_each(|it| self.cluster.freeze(*it, true));
+        self.wait(time);
+        nodes.iter().for_each(|it| self.cluster.freeze(*it, false));
+    }
+
+    fn wait(&mut self, time: Time) {
+        self.run(time, |_| false);
+    }
+
+    fn until(&mut self, done: impl Fn(&[Recorded]) -> bool) {
+        assert!(self.run(WAIT_MAX, done), "the cluster made no progress");
+    }
+
+    /// All simulated servers share one recorder, so it is read after each turn.
+    fn run(&mut self, time: Time, done: impl Fn(&[Recorded]) -> bool) -> bool {
+        let brokers = self.cluster.layout.broker_nodes();
+        self.cluster.world.run_until(time, || {
+            let node = kernel(|it| it.current).unwrap_or_default();
+            let server = if brokers.contains(&node) { Server::Broker } else { Server::Controller };
+            let (page, at_us, server) =
+                (recorder::read(self.cursor, &Scope::ALL), now() / 1000, server(id_of(node)));
+            self.cursor = page.next;
+            self.events.extend(page.events.into_iter().map(|it| Recorded {
+                at_us,
+                server,
+                event: it.event,
+            }));
+            done(&self.events)
+        })
+    }
+}
