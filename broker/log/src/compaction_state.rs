@@ -148,19 +148,17 @@ impl CompactionState {
         Ok(())
     }
 
-    /// Sets [`CompactionOffsets::compacted`]. Only a lower value has to be durable.
+    /// Durably sets [`CompactionOffsets::compacted`]. Other replicas remove tombstones below it, and
+    /// a log that had forgotten it could no longer be repaired from theirs.
     pub(crate) fn set_compacted(
         &mut self,
         directory: &Path,
         offset: i64,
     ) -> Result<(), StorageError> {
-        let path = directory.join(COMPACTED);
-        if offset < self.offsets.compacted {
-            disk::write_offset(&path, offset)?;
-        } else if offset > self.offsets.compacted {
-            disk::write_unsynced(&path, offset.to_string().as_bytes())?;
+        if offset != self.offsets.compacted {
+            disk::write_offset(&directory.join(COMPACTED), offset)?;
+            self.offsets.compacted = offset;
         }
-        self.offsets.compacted = offset;
         Ok(())
     }
 
