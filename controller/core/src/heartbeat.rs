@@ -94,6 +94,10 @@ impl Heartbeats {
         }
     }
 
+    pub fn has_heartbeat_since(&self, id: BrokerId, since: Instant) -> bool {
+        self.lock().has_heartbeat_since(id, (since - self.started).as_millis() as u64)
+    }
+
     /// Ends the expired sessions.
     pub fn expire(&self) {
         let mut sessions = self.lock();

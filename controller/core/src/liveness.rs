@@ -194,6 +194,11 @@ impl Sessions {
         Some(now_ms.saturating_sub(session.last_heartbeat_ms))
     }
 
+    /// Whether the broker's session was renewed by a heartbeat after `since_ms`.
+    pub fn has_heartbeat_since(&self, id: BrokerId, since_ms: u64) -> bool {
+        self.sessions.get(&id).is_some_and(|it| it.has_heartbeat && since_ms < it.last_heartbeat_ms)
+    }
+
     pub fn live(&self) -> BTreeSet<BrokerId> {
         self.sessions.iter().filter(|(_, session)| session.alive).map(|(id, _)| *id).collect()
     }

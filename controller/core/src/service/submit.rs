@@ -1,5 +1,7 @@
 //! Submit: decodes commands, passes them to the driver, and encodes their outcomes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tokio::time::Instant;
 use tonic::Status;
@@ -9,7 +11,7 @@ use grpc::{SubmitReply, SubmitRequest};
 use metadata::codec::{self, DecodeError};
 use metadata::control::Server;
 use metadata::features::{JANUS_VERSION, LATEST, Level};
-use metadata::{ClusterImage, Command, ControlError, Outcome, Record};
+use metadata::{BrokerId, ClusterImage, Command, ControlError, Outcome, Record};
 
 use super::{ControllerService, RequestError, enqueue};
 use crate::batch::{Request, RequestResult};
@@ -17,6 +19,7 @@ use crate::{epoch, features};
 
 /// The maximum number of commands in one Submit request.
 const COMMANDS_MAX: usize = 1000;
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(20);
 
 impl ControllerService {
     pub(super) async fn submit_reply(
@@ -63,6 +66,7 @@ impl ControllerService {
             return Ok(SubmitReply { outcomes, ..Default::default() });
         }
         self.attach_reports(&published.image, &mut commands).await;
+        self.confirm_remaining_replicas(&commands).await;
         let build = features::from_wire(request.build);
         let registering: Vec<_> = commands.iter().filter_map(Server::registering).collect();
         let requester = match request.client.is_empty() {
@@ -116,6 +120,21 @@ impl ControllerService {
         })
     }
 
+    /// Waits until each broker that these commands rely on has sent a heartbeat or is fenced, which
+    /// takes at most a session. The ISR still lists a broker that has just lost its data.
+    async fn confirm_remaining_replicas(&self, commands: &[Command]) {
+        let since = Instant::now();
+        while let Some(published) = self.publication.current() {
+            let mut brokers =
+                commands.iter().flat_map(|it| remaining_replicas(&published.image, it));
+            let is_fenced = |id| published.image.brokers.get(&id).is_none_or(|it| it.fenced);
+            if brokers.all(|id| is_fenced(id) || self.heartbeats.has_heartbeat_since(id, since)) {
+                return;
+            }
+            tokio::time::sleep(CONFIRM_INTERVAL).await;
+        }
+    }
+
     async fn attach_reports(&self, image: &ClusterImage, commands: &mut [Command]) {
         if !commands.iter().any(|command| matches!(command, Command::UpdateFeatures(_))) {
             return;
@@ -127,6 +146,21 @@ impl ControllerService {
             }
         }
     }
+}
+
+/// The ISR members that stay if a reassignment deletes other members without waiting for a new
+/// replica to catch up. Empty for any other command.
+fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> {
+    let Command::ReassignPartition { partition, replicas } = command else { return Vec::new() };
+    let Some(partition) = image.partitions.get(partition) else { return Vec::new() };
+    let is_adding = |id: &BrokerId| partition.adding_replicas.contains(id);
+    let adds_replica = replicas.iter().flatten().any(|id| !partition.replicas.contains(id));
+    let stays = |id: &BrokerId| match replicas {
+        Some(target) => target.contains(id) || adds_replica && !is_adding(id),
+        None => !is_adding(id),
+    };
+    let remaining: Vec<BrokerId> = partition.isr.iter().copied().filter(stays).collect();
+    if remaining.len() < partition.isr.len() { remaining } else { Vec::new() }
 }
 
 /// Encodes an outcome with only its first partition, since all of them may not fit into a message,
