@@ -17,6 +17,8 @@ use crate::memory::Charge;
 const ELEMENTS_PER_PARTITION: usize = 5;
 /// The estimated memory for an element, its state in the handler, and its response.
 const BYTES_PER_ELEMENT: usize = 1 << 10;
+/// The elements that a long poll may have in addition to those of its partitions.
+const WAITING_ELEMENTS: usize = 256;
 /// How many repeated resources of one request are described again.
 const REPETITIONS_MAX: usize = 16;
 
@@ -67,6 +69,15 @@ impl Budget {
         let charge = context.broker.memory.try_charge(elements * BYTES_PER_ELEMENT);
         Ok((request, Some(charge.ok_or(Rejection::Overloaded(elements))?)))
     }
+}
+
+/// Whether a fetch of this many partitions may wait. It keeps its elements meanwhile, and only
+/// partitions are authorized.
+pub(super) fn may_wait(context: &Context, partitions: usize) -> bool {
+    let existing = || partitions.min(context.broker.image().partitions.len());
+    context.request_elements <= WAITING_ELEMENTS
+        || context.caller.broker().is_some()
+        || context.request_elements <= WAITING_ELEMENTS + existing() * ELEMENTS_PER_PARTITION
 }
 
 /// Drops all but a few repetitions, each of which would add a whole description to the response.

@@ -25,6 +25,8 @@ pub(super) struct Context {
     pub(super) version: i16,
     pub(super) client_id: Str,
     pub(super) request_bytes: usize,
+    /// Known once the body is decoded.
+    pub(super) request_elements: usize,
 }
 
 impl Context {

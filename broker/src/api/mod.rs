@@ -144,6 +144,7 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
         version,
         client_id: caller.client_id(&client_id.unwrap_or_default()),
         request_bytes,
+        request_elements: 0,
     };
     let meter = Meter::start(&context).map(Arc::new);
     UndecodedRequest { context, correlation_id, body, budget, meter }.route(key)
@@ -269,7 +270,7 @@ impl UndecodedRequest {
         deny: impl FnOnce(&R, Responder<R::Response>, R::Response) -> Reply,
         run: impl FnOnce(Responder<R::Response>, Context, R) -> Reply,
     ) -> Reply {
-        let Self { context, correlation_id, mut body, budget, meter } = self;
+        let Self { mut context, correlation_id, mut body, budget, meter } = self;
         let version = context.version;
         let timer = meter.clone();
         let stopwatch = timer.as_deref().and_then(Meter::time);
@@ -277,6 +278,7 @@ impl UndecodedRequest {
             Ok(decoded) => decoded,
             Err(error) => return Reply::Close(format!("{} v{version}: {error}", R::NAME)),
         };
+        context.request_elements = body.elements();
         let is_slow = charge.is_some();
         let mut responder = Responder { correlation_id, version, amendment: None, meter, charge };
         let authorize_and_run = move || {

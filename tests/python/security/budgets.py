@@ -4,6 +4,7 @@ import contextlib
 import os
 import resource
 import socket
+import struct
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +13,7 @@ from rejections import peak_memory_mb
 from revocation import FETCH, log_in, start
 from schemas import Api, Content, served
 from servers import Cluster, Server, eventually
-from wire import API_VERSIONS, Connection, sized
+from wire import API_VERSIONS, Connection, request, sized
 
 ELEMENTS_MAX, FRAME_BYTES_MAX = 200_000, 100 << 20
 # Makes the C library's allocator, which test builds use, return freed memory as jemalloc does.
@@ -37,6 +38,7 @@ def budgets(cluster: Cluster, *, every_api: bool = False) -> None:
     eventually("the idle size", lambda: memory_mb(broker) < idle_mb + 48)
     print(f"{idle_mb} MiB before, {memory_mb(broker)} MiB after")
     long_polls_release_memory(broker)
+    padded_polls_do_not_wait(broker)
     silent_connections(cluster)
 
 
@@ -96,6 +98,13 @@ def long_polls_release_memory(broker: Server) -> None:
     polling = log_in(broker, "bob")
     polling.socket.sendall(sized(FETCH.frame(empty) + bytes(70 << 20)))
     assert log_in(broker, "alice").exchange(FETCH.frame(Content()) + bytes(70 << 20)) and polling.receive()
+
+
+def padded_polls_do_not_wait(broker: Server) -> None:
+    """Topics without partitions are not denied, and would be held in memory for ten minutes."""
+    for topics in (9_000, 20_000):
+        body = struct.pack(">iiiibi", -1, 600_000, 1, 1 << 20, 0, topics) + (sized(b"x" * 20, 2) + bytes(4)) * topics
+        assert log_in(broker, "bob").exchange(request(1, 4, body))
 
 
 @contextlib.contextmanager
