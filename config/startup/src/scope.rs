@@ -52,8 +52,10 @@ impl<'a> Scope<'a> {
         if listener.security_protocol.has_sasl() { scope.own_client_auth() } else { scope }
     }
 
-    /// Ignores an unprefixed `ssl.client.auth`, which is only for SSL listeners (KIP-684).
+    /// Ignores an unprefixed `ssl.client.auth`, which is only for SSL listeners (KIP-684), and
+    /// the rules for their principals.
     pub(crate) fn own_client_auth(mut self) -> Self {
+        self.properties.remove("ssl.principal.mapping.rules");
         if self.settings.listener_override(self.listener, "ssl.client.auth").is_none() {
             self.properties.remove("ssl.client.auth");
         }

@@ -115,6 +115,8 @@ impl Security {
     ) -> Result<(), ConfigError> {
         let (name, protocol) = (&listeners.controller, listeners.controller_protocol);
         let mut scope = Scope::new(settings, name, None);
+        // Controllers derive no principal from a certificate.
+        scope.properties.remove("ssl.principal.mapping.rules");
         if protocol.has_sasl() {
             let key = "listener.security.protocol.map";
             let reason = format!(

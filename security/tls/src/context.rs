@@ -107,6 +107,26 @@ impl Context {
 
     /// Fails if peers that accept the previous certificate would reject this one because of its host names.
     pub(crate) fn check_hosts(&self, previous: &Self) -> Result<(), Error> {
+        self.check_names(previous, |old, new| old.hosts.iter().find(|it| !new.hosts.contains(it)))
+    }
+
+    /// The same for a server certificate whose only host name was its common name.
+    pub(crate) fn check_common_name(&self, previous: &Self) -> Result<(), Error> {
+        self.check_names(previous, |old, new| {
+            let mut names = new.hosts.iter().chain(&new.fallback_host);
+            let host = old
+                .fallback_host
+                .as_ref()
+                .filter(|_| self.pem.verify_hostname && old.hosts.is_empty());
+            host.filter(|host| !names.any(|it| it.eq_ignore_ascii_case(host)))
+        })
+    }
+
+    fn check_names<'a>(
+        &self,
+        previous: &'a Self,
+        missing: impl FnOnce(&'a Certificate, &Certificate) -> Option<&'a String>,
+    ) -> Result<(), Error> {
         let is_allowed = property(&self.inputs.properties, "ssl.allow.san.changes")
             .is_some_and(|it| it.eq_ignore_ascii_case("true"));
         let (Some(new), Some(old), Some(source)) =
@@ -114,7 +134,7 @@ impl Context {
         else {
             return Ok(());
         };
-        match old.hosts.iter().find(|host| !is_allowed && !new.hosts.contains(host)) {
+        match missing(old, new).filter(|_| !is_allowed) {
             Some(host) => Err(Error::new(
                 source.key,
                 format!("the new certificate, of {}, is not valid for {host}", new.subject),

@@ -1,12 +1,13 @@
 //! Tries credentials in a handshake with themselves, in memory. Servers connect to each other, so
 //! their peers would reject what fails here, although only on the next connection.
 
+use authentication::MappingRules;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConnection};
 
-use crate::Error;
 use crate::chain::{Side, explain};
 use crate::context::{Config, Context, Inputs};
+use crate::{Error, property};
 
 /// TLS 1.2 needs two round trips, and TLS 1.3 fewer.
 const ROUND_TRIPS: usize = 3;
@@ -49,10 +50,37 @@ impl Trial {
     /// Fails if `previous` passes and `next` does not. Stores that have never passed may belong to
     /// a cluster whose servers trust each other, but not themselves.
     pub(crate) fn compare(self, previous: &Context, next: &Context) -> Result<(), Error> {
-        match self.run(next) {
-            Err(error) if self.run(previous).is_ok() => Err(error),
+        let keeps = |check: &dyn Fn(&Context) -> Result<(), Error>| match check(next) {
+            Err(error) if check(previous).is_ok() => Err(error),
             _ => Ok(()),
+        };
+        keeps(&|it| self.run(it))?;
+        keeps(&check_principal)?;
+        match self {
+            Self::ClientAndServer => next.check_common_name(previous),
+            // The servers that this client must trust usually have the same issuer as itself.
+            Self::Client if next.pem.trusted != previous.pem.trusted => {
+                keeps(&|it| Self::ClientAndServer.run(it))
+            }
+            Self::Client => Ok(()),
         }
+    }
+}
+
+/// Fails if a listener with the same mapping rules finds no principal for this certificate.
+fn check_principal(context: &Context) -> Result<(), Error> {
+    let (key, properties) = ("ssl.principal.mapping.rules", &context.inputs.properties);
+    let is_requested = property(properties, "ssl.client.auth").is_some_and(|it| it != "none");
+    let rules = property(properties, key).and_then(|it| MappingRules::parse(it).ok());
+    match rules.zip(context.chain.first()) {
+        Some((rules, leaf)) if is_requested && rules.apply(&leaf.subject).is_none() => {
+            Err(Error::new(
+                key,
+                format!("no rule matches the new certificate, of {}", leaf.subject),
+                "keep the previous subject, or first add a rule on every broker",
+            ))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -263,3 +263,27 @@ fn a_renewal_that_other_servers_would_reject_is_not_loaded() {
         }
     }
 }
+
+#[test]
+fn a_renewal_keeps_its_principal_its_host_and_the_trust_in_its_issuer() {
+    let files = Files::new("usages");
+    let install = |store, name| fs::copy(files.path(store), files.path(name)).unwrap();
+    let rules = ("principal.mapping.rules", "RULE:^CN=(.*)$/$1/");
+    for (store, name, change, trial, reason) in [
+        ("plain.pem", "key", rules, Trial::ClientAndServer, Some("no rule matches")),
+        ("plain.pem", "key", (rules.0, "DEFAULT"), Trial::ClientAndServer, None),
+        ("node7.pem", "key", rules, Trial::ClientAndServer, Some("not valid for localhost")),
+        ("node7.pem", "key", ("allow.san.changes", "true"), Trial::ClientAndServer, None),
+        ("node7.pem", "key", rules, Trial::Client, None),
+        ("leaf.crt", "trust", ("client.auth", "none"), Trial::Client, Some("rejects this one")),
+    ] {
+        install("by-keyCertSign.pem", "key");
+        install("ca.crt", "trust");
+        let connector = Connector::new(&files.properties("key", "trust", &[change])).unwrap();
+        install(store, name);
+        match (connector.stores().reload_after(trial), reason) {
+            (Err(error), Some(reason)) => assert!(error.reason.contains(reason), "{error}"),
+            (result, _) => assert_eq!((result, reason), (Ok(true), None), "{store} {change:?}"),
+        }
+    }
+}

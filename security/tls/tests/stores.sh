@@ -48,6 +48,7 @@ usages)
         extendedKeyUsage=clientAuth basicConstraints=CA:TRUE; do
         leaf $extension | sign | cat key.pem - >"${extension#*=}.pem"
     done
+    request /CN=node7 -addext keyUsage=digitalSignature | sign | cat key.pem - >node7.pem
     openssl genpkey -algorithm ed25519 -out issuer.key
     for extension in keyUsage=keyCertSign keyUsage=cRLSign extendedKeyUsage=serverAuth; do
         name=${extension#*=}
