@@ -146,6 +146,7 @@ impl Network {
         for ConfigError { reason, suggestion, .. } in self.ineffective_keys(dynamic) {
             tracing::warn!("dynamic configuration: {reason}; {suggestion}");
         }
+        self.new_warnings(&settings).iter().for_each(|warning| tracing::warn!("{warning}"));
         if let Some(listener) = self.registered.named(&self.registered.inter_broker) {
             self.security
                 .reconfigure_inter_broker(&settings, listener)
@@ -179,6 +180,15 @@ impl Network {
                 && security(&wanted, &it.name) != security(&self.settings, &it.name)
         });
         affected.map(|it| it.name.clone()).collect()
+    }
+
+    /// The warnings that the dynamic values add to those of the configuration file.
+    fn new_warnings(&self, settings: &DynamicSettings) -> Vec<String> {
+        let wanted = Listeners::of_broker(settings, &config::host_name());
+        let mut warnings =
+            settings.unprefixed_key_warnings(wanted.as_ref().unwrap_or(&self.registered));
+        warnings.retain(|it| !self.settings.warnings().contains(it));
+        warnings
     }
 
     fn ineffective_keys(&self, [default, own]: &Dynamic) -> Vec<ConfigError> {
@@ -325,6 +335,17 @@ mod tests {
         let (network, withheld) = start_with(("listeners", "PLAINTEXT://127.0.0.1:3"));
         assert!(withheld.is_empty());
         assert_eq!(network.config().listeners["SASL_PLAINTEXT"].security.mechanisms.len(), 1);
+    }
+
+    #[test]
+    fn dynamic_client_authentication_without_an_ssl_listener_is_reported() {
+        let (network, _) = start_with(("listeners", "PLAINTEXT://127.0.0.1:3"));
+        let own = [("ssl.client.auth".to_owned(), "required".to_owned())].into();
+        let warnings = network.new_warnings(&network.settings.with_dynamic(&BTreeMap::new(), &own));
+        assert!(
+            matches!(&warnings[..], [it] if it.contains("ssl.client.auth has no effect")),
+            "{warnings:?}"
+        );
     }
 
     #[test]

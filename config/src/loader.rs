@@ -201,6 +201,7 @@ impl Loader {
                 return;
             }
         }
+        let written = value.trim();
         let value = match self.providers.resolve(name, value) {
             Ok(value) => value,
             Err(error) => {
@@ -215,6 +216,12 @@ impl Loader {
         };
         if let Err(reason) = key.validate(value) {
             self.broken.insert(key.name);
+            // A resolved value may be a secret.
+            if written != value {
+                let reason =
+                    format!("{name}: {} resolves to an invalid value", text::escape(written));
+                return self.fail(origin, reason, key.suggestion(""));
+            }
             return self.fail(origin, reason, key.suggestion(value));
         }
         match key.usage {

@@ -57,6 +57,15 @@ impl Settings {
         }
         loader.errors
     }
+
+    /// The warnings about dynamic values that ask for a protection which no listener has.
+    pub fn unprefixed_key_warnings(&self, listeners: &Listeners) -> Vec<String> {
+        let mut loader = Loader::default();
+        loader.settings = self.clone();
+        loader.settings.warnings.clear();
+        loader.check_unprefixed_keys(listeners);
+        loader.settings.warnings
+    }
 }
 
 impl Loader {
@@ -207,7 +216,10 @@ impl Loader {
             let origin = self.settings.origin(CLIENT_AUTH);
             self.warn(
                 &origin,
-                format!("{CLIENT_AUTH} has no effect, because no listener uses SSL"),
+                format!(
+                    "{CLIENT_AUTH} has no effect, because no listener uses SSL; for SASL_SSL, set \
+                     {PREFIX}NAME.{CLIENT_AUTH}"
+                ),
             );
         }
         let is_broker = !listeners.inter_broker.is_empty();

@@ -110,7 +110,20 @@ impl Provider {
                 |cause| error(&format!("param.allowed.paths: {cause}"), "list paths that exist"),
             )
         };
-        match get("class").and_then(|class| class.strip_prefix(PACKAGE)) {
+        let class = get("class").and_then(|class| class.strip_prefix(PACKAGE));
+        // A misspelled restriction must not leave the provider unrestricted.
+        let (parameter, suggestion) = match class {
+            Some("EnvVarConfigProvider") => {
+                ("param.allowlist.pattern", "did you mean param.allowlist.pattern?")
+            }
+            _ => ("param.allowed.paths", "did you mean param.allowed.paths?"),
+        };
+        let prefix = format!("{KEY}.{name}.");
+        let mut keys = properties.keys().filter_map(|it| it.strip_prefix(&prefix));
+        if let Some(key) = keys.find(|it| class.is_some() && !["class", parameter].contains(it)) {
+            return Err(error(&format!("{} is unknown", text::escape(key)), suggestion));
+        }
+        match class {
             Some("FileConfigProvider") => allowed_paths().map(Self::File),
             Some("DirectoryConfigProvider") => allowed_paths().map(Self::Directory),
             Some("EnvVarConfigProvider") => {

@@ -47,7 +47,14 @@ impl ConfigWarnings {
             }
         }
         if affects_brokers {
-            let current = dynamic_settings(settings, image, settings.node_id()).dynamic_warnings();
+            let mut current =
+                dynamic_settings(settings, image, settings.node_id()).dynamic_warnings();
+            let own = [ConfigResource::BrokerDefault, ConfigResource::Broker(settings.node_id())];
+            let names = own.iter().filter_map(|it| image.configs.get(it)).flat_map(|it| it.keys());
+            let unknown = names.filter(|it| config::known_key(it).is_none());
+            current.extend(
+                unknown.map(|it| format!("dynamic configuration: ignoring the unknown key {it:?}")),
+            );
             warnings.extend(current.difference(&self.own).cloned());
             self.own = current;
         }
@@ -82,6 +89,15 @@ mod tests {
             "dynamic configuration: 'background.threads' has no effect in Janus"
         );
         assert_eq!(set(ConfigResource::Broker(2), "log.cleaner.io.buffer.size", "4"), "");
+        for key in
+            ["ssl.client.auht", "listeners.name.a.ssl.client.auth", "listener.name.a.client.auth"]
+        {
+            assert!(set(ConfigResource::Broker(1), key, "required").contains(key));
+        }
+        assert_eq!(
+            set(ConfigResource::Broker(1), "listener.name.a.ssl.client.auth", "required"),
+            ""
+        );
         let topic = |name: &str| ConfigResource::Topic(name.into());
         assert!(set(topic("a"), "preallocate", "true").contains("topic \"a\": 'preallocate'"));
         assert_eq!(set(topic("b"), "preallocate", "true"), "");

@@ -179,6 +179,14 @@ fn providers_supply_passwords_or_name_what_is_missing() {
         let error = with(password).err().unwrap().to_string();
         assert!(error.contains(expected) && !error.contains("hunter"), "{error}");
     }
+    let class = format!("config.providers.file.class={package}.FileConfigProvider");
+    for (line, expected) in [
+        ("config.providers.file.param.allowed.path=a", "did you mean param.allowed.paths?"),
+        (&format!("num.io.threads=${{file:{path}/allowed:a}}"), "resolves to an invalid value"),
+    ] {
+        let error = load(&["config.providers=file", &class, line]).err().unwrap().to_string();
+        assert!(error.contains(expected) && !error.contains("hunter"), "{error}");
+    }
     let custom = load(&["config.providers=vault", "config.providers.vault.class=a.B"]);
     assert!(custom.err().unwrap().to_string().contains("config.providers.vault.class"));
 }
