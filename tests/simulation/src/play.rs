@@ -182,6 +182,7 @@ impl Play {
     fn go_through(&mut self, finished: &Cell<bool>) {
         // Since when nothing is wrong, and since when the cluster has been whole after that.
         let mut recovery = (None, None);
+        let mut copies = judge::ThrottledCopies::default();
         let began = now();
         let is_throttled = self.cluster.layout.servers > 0 && has_slow_ensemble(self.history.seed);
         let recovery_max = RECOVERY_MAX + if is_throttled { SLOW_ENSEMBLE_LOAD } else { 0 };
@@ -191,6 +192,7 @@ impl Play {
             let calm_since = self.evidence.borrow().calm_since;
             if recovery.0 != calm_since {
                 recovery = (calm_since, None);
+                copies = judge::ThrottledCopies::default();
             }
             let (evidence, faults) = (&self.evidence, &self.faults);
             let (metadata, brokers) = (self.cluster.metadata.clone(), self.cluster.layout.brokers);
@@ -232,7 +234,8 @@ impl Play {
                 self.object("stuck", &what);
                 break;
             }
-            if calm_since.is_some_and(|since| now() > since + recovery_max) && recovery.1.is_none()
+            if let (Some(since), None) = recovery
+                && now() > since + recovery_max + copies.delay(&self.history, &self.cluster)
             {
                 let image = self.cluster.metadata.image();
                 let deficits = judge::deficits(&image, brokers).join("; ");

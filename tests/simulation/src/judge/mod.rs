@@ -13,6 +13,7 @@ mod flushing;
 mod last_copy;
 mod ownership;
 mod replicas;
+mod throttling;
 mod transactions;
 mod users;
 
@@ -27,6 +28,7 @@ pub use evidence::{Event, Evidence, LAST_READER, OPERATOR, Record, WAIT_TIMEOUT,
 pub use flushing::{find_unsynced, syncs_every_record};
 pub use last_copy::{check_last_copies, excuse_destroyed};
 pub use replicas::{check_compacted, check_replicas, files_in, is_intact, is_ordered, segments_in};
+pub use throttling::ThrottledCopies;
 pub use transactions::{LogId, Read, Transaction, Write, check_transactions};
 pub use users::{Access, check_users};
 

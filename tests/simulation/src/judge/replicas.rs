@@ -154,7 +154,7 @@ fn values_of(records: &BTreeMap<i64, Record>) -> BTreeMap<u32, u64> {
 }
 
 /// The operator may have restored the topic under another name.
-fn current_name(partition: &metadata::Partition) -> Partition {
+pub(super) fn current_name(partition: &metadata::Partition) -> Partition {
     Partition { topic: partition.id.topic.to_string(), index: partition.id.partition }
 }
 

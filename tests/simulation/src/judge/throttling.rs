@@ -1,0 +1,41 @@
+//! How long healing's throttle may delay a recovery: the time for the bytes that were actually copied.
+//! A copy that has stalled earns no time.
+
+use std::collections::BTreeMap;
+
+use metadata::TopicPartition;
+
+use super::replicas::{current_name, segments_in};
+use crate::cluster::{Cluster, id_of};
+use crate::history::History;
+use crate::kernel::{SECOND, Time};
+
+/// The size of each replica that was being added since the last fault, by broker.
+#[derive(Default)]
+pub struct ThrottledCopies(BTreeMap<i32, BTreeMap<TopicPartition, u64>>);
+
+impl ThrottledCopies {
+    /// Zero unless the cluster lacks only replicas that are being added.
+    pub fn delay(&mut self, history: &History, cluster: &Cluster) -> Time {
+        let rate = history.setting("janus.healing.throttled.rate");
+        let Some(rate) = rate.and_then(|it| it.parse::<u64>().ok()) else { return 0 };
+        let (image, mut is_copying, mut lacks_others) = (cluster.metadata.image(), false, false);
+        for partition in image.partitions.values() {
+            for node in
+                cluster.layout.broker_nodes().filter(|it| !partition.isr.contains(&id_of(*it)))
+            {
+                if !partition.adding_replicas.contains(&id_of(node)) {
+                    lacks_others |= partition.replicas.contains(&id_of(node));
+                    continue;
+                }
+                let segments = segments_in(&cluster.replica(node, &current_name(partition)));
+                let bytes =
+                    segments.iter().filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum();
+                self.0.entry(id_of(node)).or_default().insert(partition.id.clone(), bytes);
+                is_copying = true;
+            }
+        }
+        let most_bytes = self.0.values().map(|it| it.values().sum::<u64>()).max();
+        most_bytes.filter(|_| is_copying && !lacks_others).map_or(0, |it| it * SECOND / rate)
+    }
+}
