@@ -166,7 +166,7 @@ mutants! {
     HealWithoutDelay = "heal-without-delay",
 }
 
-/// Those that the tests of `metadata/zookeeper` find, with a real ensemble that answers when it suits them.
+/// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real ensemble.
 pub const FOUND_WITH_ZOOKEEPER: &[Mutant] = &[
     Mutant::IgnoreOwnEpoch,
     Mutant::WriteToLeftStore,

@@ -131,7 +131,7 @@ impl Campaign {
         Job { name, history: history.to_string(), mode: self.mode, mutant: None, plant: None }
     }
 
-    /// Returns whether each planted delay showed in its own phase, in both modes.
+    /// Returns whether each injected delay was attributed to the right failover phase, in both modes.
     pub fn phases(&self) -> Result<bool, String> {
         let (mut worker, mut passed) = (Worker::start(self.limits)?, true);
         for (mode, phase) in [Mode::Raft, Mode::Zookeeper]
@@ -215,7 +215,7 @@ impl Campaign {
         Ok(is_in_time)
     }
 
-    /// Runs saved histories. Returns whether each passed, or failed as its line `fails until` says.
+    /// Runs saved histories. Returns whether each passed, or failed as expected if it has a `fails until` line.
     pub fn play(&self, files: &[PathBuf]) -> Result<bool, String> {
         let failures = AtomicU64::new(0);
         let is_in_time = self.each(0..files.len() as u64, |worker, index| {
@@ -223,7 +223,7 @@ impl Campaign {
             let history = read_history(file)?;
             let name = file.file_stem().unwrap_or_default().to_string_lossy();
             let played = self.run(worker, &name, &history)?;
-            // A history that was stopped has not shown its known failure.
+            // Exceeding a resource limit or crashing does not count as the known failure.
             let is_stopped = !played.passed && supervisor::STOP_KINDS.contains(&played.kind());
             let fails_until = history.fails_until.filter(|_| !is_stopped);
             let Played { passed, mut text } = played;

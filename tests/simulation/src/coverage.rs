@@ -8,7 +8,7 @@ use mutants::RecoveryPath;
 
 use crate::history::Family;
 
-/// Begins the line on which a history lists what it has reached.
+/// The prefix of the output line that lists a history's coverage.
 const LINE: &str = "  reached:";
 
 /// The faults and operations that a long run must reach.
@@ -17,7 +17,7 @@ const FAULTS: &str = "backup broken-disk clock corrupt corrupt-log cut damage de
     losses missing-directory power-cut power-cut-during recover relocate replace slow-disk \
     swap-addresses terminate unreadable upgrade wrong-chroot";
 
-/// What one history has reached.
+/// The faults and recovery paths that one history has covered.
 #[derive(Default)]
 pub struct Reached(BTreeSet<String>);
 
@@ -51,7 +51,7 @@ fn pair(one: &str, other: &str) -> String {
     format!("{}+{}", one.min(other), one.max(other))
 }
 
-/// The output of a history without its list of what it has reached.
+/// The output of a history without its coverage line.
 pub fn without_reached(output: &str) -> String {
     output.split_inclusive('\n').filter(|line| !line.starts_with(LINE)).collect()
 }

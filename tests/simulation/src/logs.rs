@@ -1,7 +1,7 @@
-//! The log lines of the simulated servers: printed on request, and searched for what no client can see.
+//! Prints the servers' logs on request, and scans them for errors that clients cannot observe.
 //!
-//! A broker notices when a controller sends it a change that does not fit the metadata that it has. It says so in its log
-//! and asks for all metadata anew. Clients notice nothing of that, but the controller has a fault.
+//! A broker that receives a metadata delta that does not match its image logs an error and requests a full image.
+//! Clients are unaffected, but it indicates a controller bug.
 
 use std::fmt::{self, Write};
 use std::io;
@@ -17,14 +17,13 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::system_calls;
 
-/// Where a broker says why it left its controller. It is an error only if what it was sent cannot be true;
-/// the mistake `share-every-difference` shows that this is still so.
+/// The log target under which a broker reports why it ended a controller session. Only inconsistent metadata is logged
+/// at ERROR. The mutant `share-every-difference` verifies that this detection still works.
 const FOLLOWS_CONTROLLER: &str = "janus_broker::control::session";
 
 static WRONG_METADATA: Mutex<Option<String>> = Mutex::new(None);
 
-/// Sets up logging for this process. Lines that the variable JANUS_LOG asks for are printed; what [`wrong_metadata`]
-/// returns is kept in any case.
+/// Sets up logging for this process. `JANUS_LOG` selects the printed lines, and does not affect [`wrong_metadata`].
 pub fn begin() {
     let printed = tracing_subscriber::fmt::layer()
         .with_writer(io::stderr)
@@ -37,8 +36,8 @@ pub fn begin() {
     tracing_subscriber::registry().with(printed).with(heard).init();
 }
 
-/// Treats a failed debug assertion of openraft as a log line. A raft log that loses committed entries
-/// breaks what they assert.
+/// Logs openraft's failed debug assertions instead of printing them. They are expected when a raft log loses committed
+/// entries.
 pub fn expect_raft_assertions() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match panic.location() {
@@ -47,12 +46,12 @@ pub fn expect_raft_assertions() {
     }));
 }
 
-/// The first log line in which a broker says that a controller has sent it wrong metadata.
+/// The first error that a broker logged about inconsistent metadata from a controller.
 pub fn wrong_metadata() -> Option<String> {
     WRONG_METADATA.lock().expect("nothing panics while it holds the lock").clone()
 }
 
-/// Keeps the first such line.
+/// Captures the log line that [`wrong_metadata`] returns.
 struct Listener;
 
 impl<S: Subscriber> Layer<S> for Listener {
@@ -72,8 +71,8 @@ impl Visit for Message {
     }
 }
 
-/// Begins each log line with the simulated time and the number of the node that wrote it. Servers' own readings of the
-/// clock may move it; this one does not, so that a history goes the same way whatever is logged.
+/// Prefixes each log line with the simulated time and the node id. Unlike a server's clock reads, this never advances
+/// the clock, so logging cannot change an execution.
 struct Clock;
 
 impl FormatTime for Clock {

@@ -1,5 +1,5 @@
-//! Plays one history: starts the cluster, runs clients and faults, waits until the cluster has recovered, reads
-//! everything that is left, and has the outcome judged.
+//! Runs one history: starts the cluster, runs clients and faults, waits until the cluster has recovered, reads all
+//! partitions, and runs the checkers.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -24,34 +24,34 @@ use crate::system_calls::kernel;
 
 /// How long a cluster may take to come up.
 const START_MAX: Time = 30 * SECOND;
-/// When nothing is wrong any more, every ISR must be full after this: a session, and a second more.
+/// Every ISR must be full within this time after the last fault: the session timeout plus one second.
 const RECOVERY_MAX: Time = 4 * SECOND;
 /// On a throttled ensemble, a controller that starts needs this long to check and load the tree.
 const SLOW_ENSEMBLE_LOAD: Time = 4 * SECOND;
-/// A leader or controller that no broker reaches hands over within this time.
+/// A leader or active controller that is partitioned from the brokers must be replaced within this time.
 const HANDOVER_MAX: Time = 8 * SECOND;
-/// How often a leader looks whether its followers lag.
+/// How often a leader checks for lagging followers.
 const LOOK_INTERVAL: Time = 5 * SECOND;
-/// How long all clients may take. Each step ends or is given up, so they finish long before.
+/// The time limit for all clients. Every step completes or times out, so they normally finish much earlier.
 const CLIENTS_MAX: Time = 600 * SECOND;
-/// How often the player looks at the cluster where no fault is due.
+/// The interval between checks of the cluster while no fault is due.
 const GLANCE: Time = 500 * MILLISECOND;
 
-/// How a history went.
+/// The result of running a history.
 pub struct Outcome {
     pub violation: Option<Violation>,
     pub events: Vec<Event>,
     pub acknowledged: usize,
     pub simulated_ms: u64,
     pub packets: u64,
-    /// The longest time from the end of the last fault until the cluster was whole.
+    /// The longest time from the end of the last fault until the cluster was healthy.
     pub recovery_ms: u64,
-    /// The same for two runs that went the same way.
+    /// A hash of all events, equal for two identical executions.
     pub trace: u64,
     pub reached: Reached,
 }
 
-/// Plays a history once. There may be one in each process, on a thread of its own.
+/// Runs a history. Call it at most once per process, on a dedicated thread.
 pub fn play(history: &History, mode: Mode) -> Outcome {
     let cluster = Cluster::new(history, Path::new(""), mode);
     let mut play = Play {
@@ -82,7 +82,7 @@ struct Play {
     cluster: Cluster,
     evidence: Rc<RefCell<Evidence>>,
     faults: Faults,
-    /// The longest so far.
+    /// The longest recovery time so far.
     recovery: Time,
 }
 
@@ -145,7 +145,7 @@ impl Play {
         self.cluster.world.start(node, async move { operator.follow(runbook, controllers).await });
     }
 
-    /// Returns when the clients began, once they have, and whether all have finished.
+    /// Returns cells that receive the clients' start time, and whether all of them have finished.
     fn start_clients(&mut self) -> (Rc<Cell<Option<Time>>>, Rc<Cell<bool>>) {
         let (began, finished) = (Rc::new(Cell::new(None)), Rc::new(Cell::new(false)));
         let (tell_began, tell_finished) = (began.clone(), finished.clone());
@@ -178,9 +178,9 @@ impl Play {
         }
     }
 
-    /// Until the clients have finished, all faults are over, and the cluster is whole.
+    /// Runs until the clients have finished, all faults have ended, and the cluster is healthy.
     fn go_through(&mut self, finished: &Cell<bool>) {
-        // Since when nothing is wrong, and since when the cluster has been whole after that.
+        // When the last fault ended, and when the cluster then became healthy.
         let mut recovery = (None, None);
         let mut copies = judge::ThrottledCopies::default();
         let began = now();
@@ -257,7 +257,7 @@ impl Play {
         }
     }
 
-    /// A follower that lagged for less than `replica.lag.time.max.ms` stays in the ISR, unless it is cut off.
+    /// A follower that lagged for less than `replica.lag.time.max.ms` must stay in the ISR, unless it is partitioned.
     fn check_leavers(&self) {
         let lag_max_ms =
             self.history.settings.iter().find(|it| it.key == "replica.lag.time.max.ms");
@@ -273,10 +273,10 @@ impl Play {
         }
     }
 
-    /// A partition leader or active controller that reaches no broker has to be replaced within [`HANDOVER_MAX`], and so
-    /// has a broker that hears no controller.
+    /// Within [`HANDOVER_MAX`], a leader or active controller that is partitioned from the brokers must be replaced,
+    /// and a broker that gets no controller responses must be fenced.
     fn check_isolated(&self) {
-        // The next controller begins all sessions anew, and a leader counts from there.
+        // After a mode switch, the new controller restarts all broker sessions, and leaders' timeouts restart too.
         if now() <= self.cluster.metadata.switched_at() + HANDOVER_MAX {
             return;
         }
@@ -328,7 +328,7 @@ impl Play {
 
     /// Partitions that an isolated broker led must have another leader, and those that it follows must not wait for it.
     fn check_isolated_broker(&self, isolated: i32, isolated_since: Time) {
-        // A leader keeps partitions with records that only it has acknowledged: handing over would lose them.
+        // A leader keeps partitions with unreplicated acks=1 records, because resigning would lose them.
         let hasty = self.history.clients.iter().filter(|it| it.producer == Producer::Hasty);
         let hasty: Vec<&str> = hasty.flat_map(|it| &it.steps).filter_map(topic_written).collect();
         let may_keep = |it: &metadata::Partition| {
@@ -343,7 +343,7 @@ impl Play {
             };
             waiting.filter_map(named).collect()
         });
-        // A leader that began later may take longer: it notices who is silent with its periodic look.
+        // A leader elected during the fault may take longer: only its periodic lag check detects the follower.
         let long = |topic, partition| {
             let leading = metadata.leading(topic, partition);
             leading.is_some_and(|(_, since)| {
@@ -361,7 +361,7 @@ impl Play {
         }
     }
 
-    /// A new client reads everything that is left.
+    /// The final read: a new client consumes every partition from its log start offset.
     fn read_everything(&mut self) {
         let new_client = self.client();
         let partitions = self.history.topics.iter().flat_map(|topic| {

@@ -11,7 +11,7 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     let mut worker = Worker::start(campaign.limits)?;
     let mut failure_of = |history: &History| -> Result<Option<String>, String> {
         let played = campaign.run(&mut worker, "history", history)?;
-        // Without its numbers, the message tells this failure from others of its kind.
+        // Compare messages without their numbers, which change as the history shrinks.
         Ok(played.failure().map(|it| it.replace(|c: char| c.is_ascii_digit(), "")))
     };
     let mut history = read_history(file)?;
@@ -40,11 +40,11 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     Ok(())
 }
 
-/// The history without one of its parts, large ones first. None: there are not so many.
+/// The history without its part number `index`, counting large parts first. `None` if `index` is out of range.
 fn without(history: &History, index: usize) -> Option<History> {
     let mut left = history.clone();
     let mut index = index;
-    /// Removes the element if the index lies within this list, and else counts the list.
+    /// Removes the element at `index` if it is in range. Otherwise subtracts the list's length from `index`.
     fn remove<T>(list: &mut Vec<T>, index: &mut usize) -> bool {
         if *index < list.len() {
             list.remove(*index);

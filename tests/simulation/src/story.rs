@@ -1,4 +1,4 @@
-//! Prints how a history went: one line if it holds, or the events that led to the violation.
+//! Formats the result of a history: a summary if it passed, or the events that led to the violation.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use crate::judge::Event;
 use crate::kernel::{MILLISECOND, SECOND};
 use crate::play::Outcome;
 
-/// A story longer than this is cut to what concerns the violation.
+/// A longer event log is filtered to the events that are relevant to the violation.
 const EVENTS_MAX: usize = 60;
 
 pub fn tell(name: &str, outcome: &Outcome, took: Duration) -> String {

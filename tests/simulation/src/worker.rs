@@ -23,7 +23,7 @@ pub struct Job {
     /// The history as text.
     pub history: String,
     pub mode: Mode,
-    /// Without one, the worker's `JANUS_MISTAKE` applies.
+    /// The mutant to enable. If `None`, the worker's `JANUS_MISTAKE` applies.
     pub mutant: Option<String>,
     /// Runs this failover on the history's cluster instead, and prints its critical path as JSON.
     pub plant: Option<Plant>,

@@ -1,4 +1,4 @@
-//! A run always ends, names the history that failed, and leaves nothing behind.
+//! Tests that a run always terminates, reports the failing history, and cleans up.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Topics that a client creates, deletes and changes.
+//! Admin requests that create, delete and alter topics.
 
 use kafka::ErrorCode;
 use kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
@@ -79,7 +79,7 @@ impl Client {
             it.evidence.borrow_mut().asks_to_delete(name, before);
             let answer = it.wire.ask_any(&request, 6).await;
             match &answer {
-                // Another topic may have taken the name since.
+                // Use the ids in the response, because the topic may have been recreated since the lookup.
                 Ok(answer) => {
                     let deleted = answer.responses.iter().map(|topic| topic.topic_id);
                     it.evidence.borrow_mut().deleted.extend(deleted);

@@ -23,7 +23,7 @@ impl Client {
         })
     }
 
-    /// Waits for a pending upgrade, then raises `feature` to `level`. False: `janus.version` does not allow it.
+    /// Waits for a pending upgrade, then raises `feature` to `level`. Returns false if `janus.version` is too low.
     pub(super) async fn enable(&mut self, feature: &str, level: Level) -> bool {
         let finalizes = self.history.operations().any(|it| *it == Operation::Finalize);
         while self.level(JANUS_VERSION) < TRANSACTIONS
@@ -57,7 +57,7 @@ impl Client {
         false
     }
 
-    /// A broker has accepted a request of the latest level, so that level must be finalized.
+    /// Called after a feature-gated request succeeded. Reports a violation if its level cannot have been finalized.
     pub(super) fn check_gate(&self, api: &str) {
         let may_be_finalized = self.history.operations().any(|it| *it == Operation::Finalize);
         if self.history.level.is_some_and(|it| it < TRANSACTIONS) && !may_be_finalized {

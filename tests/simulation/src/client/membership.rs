@@ -20,7 +20,7 @@ const SESSION_MS: u64 = 6_000;
 const JOIN_TIMEOUT: Duration = Duration::from_millis(SESSION_MS + 1_000);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// How the group identifies a member.
+/// A member's identity and heartbeat state.
 struct Membership {
     id: Str,
     generation: i32,

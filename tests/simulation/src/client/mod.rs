@@ -1,7 +1,7 @@
-//! A client of a history: takes its steps one after the other and writes down what it did and saw.
+//! A simulated client, which runs its steps in order and records the results for the checkers.
 //!
-//! It insists, as real clients do: what fails is tried again, unless the topic is gone. When nothing has been wrong
-//! with the cluster for a while and there is still no answer, that is a violation by itself.
+//! Like a real client, it retries failed requests unless the topic was deleted. A request that still fails long after
+//! the last fault is a liveness violation.
 
 mod administration;
 mod features;
@@ -37,25 +37,25 @@ use crate::judge::{Access, Evidence, LAST_READER, OPERATOR, now};
 use crate::kernel::{MILLISECOND, Time};
 use crate::system_calls::kernel;
 
-/// The pause between two attempts.
+/// The retry backoff.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Client {
     pub number: u32,
     pub history: Rc<History>,
     pub evidence: Rc<RefCell<Evidence>>,
-    /// To know whether a topic is there at all.
+    /// The committed metadata, which shows whether a topic exists.
     pub metadata: Metadata,
-    /// An ensemble and the controllers, if the cluster can change its mode.
+    /// The ZooKeeper connect string and the controller endpoints, if the cluster can switch modes.
     other_mode: Option<(String, Vec<String>)>,
     producer: Producer,
     session: Option<Session>,
     wire: Wire,
-    /// The offset at which it goes on reading, by topic id and partition.
+    /// The next offset to fetch, by topic id and partition.
     positions: BTreeMap<(Uuid, i32), i64>,
-    /// The generation of each partition's exposure to which its position belongs.
+    /// The `Exposure::generation` of each position. The position is reset when the generation changes.
     generations: BTreeMap<(Uuid, i32), u32>,
-    /// When its history began.
+    /// The start time of the history.
     began: Time,
 }
 
@@ -142,8 +142,8 @@ impl Client {
         self.evidence.borrow_mut().tell(who, what);
     }
 
-    /// Tries until it succeeds. None: the topic is gone, the refusal is final, or there is no answer although nothing
-    /// is wrong with the cluster.
+    /// Retries until success. Returns `None` if the topic does not exist, the error is not retriable, or the request
+    /// still fails long after the last fault.
     async fn insist<T>(
         &mut self,
         wish: &str,
@@ -178,7 +178,7 @@ impl Client {
         }
     }
 
-    /// Whether it has waited too long. That is a violation.
+    /// Whether the retry deadline has passed. Reports a violation unless the topic is beyond the failure model.
     fn gives_up(&self, since: Time, wish: &str, of: &str, failure: &Failure) -> bool {
         let mut evidence = self.evidence.borrow_mut();
         let overdue = evidence.is_overdue(since);
@@ -206,13 +206,13 @@ impl Client {
     }
 }
 
-/// Whether the request was refused before it did anything.
+/// Whether the request was rejected without side effects.
 fn did_nothing(failure: &Failure) -> bool {
     is_final(failure)
         || matches!(failure.code(), Some(ErrorCode::NotEnoughReplicas | ErrorCode::UnknownTopicId))
 }
 
-/// Whether trying again cannot help.
+/// Whether the error is not retriable.
 fn is_final(failure: &Failure) -> bool {
     failure.code().is_some_and(|code| {
         matches!(

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub struct Probe {
     pub acknowledged: RefCell<Vec<Time>>,
-    /// An additional wait after the next failure.
+    /// An additional backoff after the next failure.
     pub backoff: Cell<Duration>,
 }
 

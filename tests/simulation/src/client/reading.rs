@@ -1,4 +1,4 @@
-//! How a client reads records, and asks where a partition ends.
+//! A client's Fetch and ListOffsets requests.
 
 use bytes::Bytes;
 use kafka::ErrorCode;
@@ -14,18 +14,18 @@ use crate::history::Partition;
 use crate::judge::{LAST_READER, Record};
 
 const LATEST: i64 = -1;
-/// How large a batch may be when it is decompressed.
+/// The maximum decompressed size of a batch.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
-/// Some batches are larger: a broker has to send one all the same.
+/// Smaller than some batches, to test that a broker still returns the first one.
 const FETCH_BYTES: i32 = 1 << 20;
 
-/// What one fetch brought.
+/// The result of one fetch.
 struct Fetched {
     records: Vec<(i64, Record)>,
     next: i64,
-    /// The high watermark: clients can read up to here.
+    /// The high watermark.
     end: i64,
-    /// The log start offset, where the position was outside the log.
+    /// The log start offset, if the fetch offset was out of range.
     out_of_range: Option<i64>,
 }
 
@@ -61,7 +61,7 @@ impl Client {
         self.read(from).await;
     }
 
-    /// One fetch. Returns how many records came, and whether that was the end.
+    /// Fetches once. Returns the number of records, and whether the client has reached the end offset.
     async fn read_on(&mut self, from: &Partition) -> Result<(usize, bool), Failure> {
         let (topic, leader) = self.wire.leader(from).await?;
         let place = (topic, from.index);
@@ -92,7 +92,7 @@ impl Client {
                 let mut evidence = self.evidence.borrow_mut();
                 evidence.read(self.number, (topic, from), &[], true);
                 if self.number == LAST_READER {
-                    // Retention deleted old records while the last reader read. Those that it found below the new start are gone.
+                    // Retention advanced the log start offset during the final read. Drop the records below it.
                     let found = &mut evidence.log(topic, from).found;
                     *found = found.split_off(&first);
                 }
@@ -115,7 +115,7 @@ impl Client {
         }
         let mut end = fetched.end;
         if fetched.next >= end && self.number == LAST_READER {
-            // A new leader's high watermark may be behind. It does not say where the log ends before it knows.
+            // A new leader's high watermark may be stale. ListOffsets fails until it has caught up.
             end = self.latest(from).await?;
         }
         Ok((count, fetched.next >= end))
@@ -160,7 +160,7 @@ impl Client {
         }
         accept(data.error_code)?;
         let set: Bytes = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
-        // The last batch may be cut off.
+        // The last batch may be incomplete.
         for (range, header) in batches(&set).map_while(Result::ok) {
             let damaged =
                 |error| Failure::Silence(format!("{from} at {}: {error}", header.base_offset));
@@ -189,8 +189,7 @@ impl Client {
             if Some(end) < least && it.may_lack_records(id) {
                 return Err(Failure::Refused(ErrorCode::OffsetNotAvailable));
             }
-            // The request names the topic, not its id: the answer counts only if the name had the same topic all the
-            // time.
+            // ListOffsets identifies the topic by name, so ignore the response if the topic was recreated meanwhile.
             if let (Some(topic), Some(least)) = (before, least)
                 && it.topic_id(&of.topic) == before
             {

@@ -43,7 +43,7 @@ pub struct Runbook {
     pub export: Option<(Position, ClusterImage)>,
 }
 
-/// Only ever printed.
+/// An error that is only logged.
 type Problem = Box<dyn std::error::Error>;
 
 /// Accepts the loss of a disk, but not the loss of a broker that is merely down.
@@ -144,7 +144,8 @@ impl Client {
         Ok(self.verify_replicas()?)
     }
 
-    /// A broker cannot tell whether a directory that was missing had a partition that it learned of only then.
+    /// Whether no offline replica has committed records. A broker that learns of a partition while a log directory is
+    /// missing cannot tell whether that directory holds the replica.
     fn are_offline_replicas_unused(&self, reports: &BTreeMap<i32, Report>) -> bool {
         let logs = &self.evidence.borrow().logs;
         let mut offline = reports.values().flat_map(|it| &it.offline);
@@ -223,7 +224,7 @@ impl Client {
         if has_resumed { Err("halted followers had to be resumed".into()) } else { Ok(()) }
     }
 
-    /// Continues from the followers where a leader lost the end of its log.
+    /// Restores topics from their halted followers after a leader lost the tail of its log.
     async fn elect_halted_followers(
         &mut self,
         reports: &BTreeMap<i32, Report>,

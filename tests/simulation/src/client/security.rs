@@ -27,11 +27,11 @@ const ALLOW: i8 = 3;
 const SCRAM_SHA_256: i8 = 1;
 
 impl Client {
-    /// Below the required feature level it tries once, and the check of every commit shows that nothing was stored.
+    /// Below the required feature level it tries only once, and `cluster::levels` verifies that nothing was stored.
     pub(super) async fn change_access(&mut self, user: &str, access: Access) {
         self.enable(JANUS_VERSION, SECURITY).await;
         let (since, action) = (now(), format!("change the access of {user} to {access:?}"));
-        // An attempt to grant that has failed may take effect after the revocation.
+        // A grant request that timed out may still take effect after the revocation.
         let is_final =
             self.evidence.borrow_mut().users.remove(user).is_some_and(|it| it.attempts == 1)
                 || access == Access::Granted;

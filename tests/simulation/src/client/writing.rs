@@ -1,4 +1,4 @@
-//! How a client writes: batches of numbered records, with an idempotent producer or without.
+//! Produces batches of numbered records, with or without idempotence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::judge::{Record, find_unsynced, now, syncs_every_record};
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::system_calls::kernel;
 
-/// How long a leader may go on without news of the controller's decisions. Its lease runs out before that.
+/// How long a leader may act on stale metadata. Its lease expires within this time.
 const OLD_NEWS_MAX: Time = 4 * SECOND;
 
 /// How long a producer retries a batch for a partition that may have lost its earlier ones.
 const DELIVERY_TIMEOUT: Time = 5 * SECOND;
 
-/// How brokers identify an idempotent producer.
+/// The state of an idempotent producer.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
     id: i64,
@@ -64,7 +64,7 @@ impl Client {
             }
             _ => format!("write {numbers} to {to}"),
         };
-        // The topic that may have got the records although there was no answer.
+        // The id of the topic to which a failed attempt may have appended the records.
         let mut doubtful = None;
         let started = now();
         let written = self
@@ -95,7 +95,7 @@ impl Client {
                     Err(_) => {}
                 }
                 match outcome {
-                    // For some time, a new leader responds so to a gap in the sequence numbers.
+                    // Shortly after its election, a leader returns this error for a gap in the sequence numbers.
                     Err(failure @ Failure::Refused(ErrorCode::NotLeaderOrFollower))
                         if now() > started + DELIVERY_TIMEOUT
                             && it.evidence.borrow().exposure.was_exposed((topic, to.index))
@@ -105,7 +105,7 @@ impl Client {
                         Ok((topic, Err(failure)))
                     }
                     Err(failure) if did_nothing(&failure) => Err(failure),
-                    // The partition has lost earlier batches of this producer, which starts again.
+                    // The partition has lost earlier batches of this producer, so get a new producer id.
                     Err(failure @ Failure::Refused(ErrorCode::OutOfOrderSequenceNumber))
                         if it.evidence.borrow().exposure.was_exposed((topic, to.index)) =>
                     {
@@ -135,7 +135,7 @@ impl Client {
                 (topic, Outcome::Info, None, format!("acknowledged with acks=1 at {offset}"))
             }
             Some((topic, Ok(offset))) => {
-                // A duplicate of something older is acknowledged without its offset.
+                // A duplicate of an older batch is acknowledged without an offset.
                 let offset = (offset >= 0).then_some(offset);
                 let said = offset.map_or("duplicate".into(), |it| format!("acknowledged at {it}"));
                 (topic, Outcome::Ok, offset, said)
@@ -151,11 +151,11 @@ impl Client {
         self.evidence.borrow_mut().sent(self.number, (topic, to), records, outcome, offset);
     }
 
-    /// Records that were sent at `sent` are acknowledged for all replicas: enough of them must have been in sync.
+    /// Checks that the ISR met `min.insync.replicas` for a successful acks=all request that was sent at `sent`.
     fn check_in_sync(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let wanted = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
-        // A leader that is cut off from the controllers may go on with the ISR that it knows, while that follows it.
-        // It also stays active for a session after each controller election.
+        // A leader that is partitioned from the controllers may keep using its last known ISR while those followers
+        // fetch from it. It also stays unfenced for a session timeout after each controller election.
         let in_touch = self.metadata.with(|image| image.is_active(broker)) && !is_cut_off(broker);
         let alone_since = self.metadata.alone_since(topic, to.index).filter(|_| in_touch);
         if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
@@ -169,7 +169,7 @@ impl Client {
 
     /// With `flush.messages=1`, the leader has synced an acknowledged record, and with acks=all the whole ISR has.
     fn check_synced(&self, leader: i32, topic: Uuid, to: &Partition, number: u64) {
-        // A recovery restores a topic that only its logs prove without its configuration.
+        // A topic that was recovered from its logs alone has lost its configuration.
         let resource = ConfigResource::Topic(to.topic.as_str().into());
         let has_lost_config = self.evidence.borrow().metadata_lost
             && self.metadata.with(|image| {
@@ -196,7 +196,7 @@ impl Client {
         }
     }
 
-    /// A leader acknowledged alone (acks=1) what was sent at `sent`: it must not have been replaced long before.
+    /// Checks that a broker that acknowledged an acks=1 request had not lost leadership long before `sent`.
     fn check_leads(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let Some((leader, since)) = self.metadata.leading(topic, to.index) else { return };
         // A partition without a leader waits for this broker if no other replica is eligible, or until it is deleted.
@@ -215,8 +215,8 @@ impl Client {
         }
     }
 
-    /// One attempt. Returns the offset of the first record. Without `sequence`, the batch follows the
-    /// last acknowledged one.
+    /// Sends one Produce request and returns the base offset. Without `sequence`, the batch follows the last
+    /// acknowledged one.
     pub(super) async fn send_sequence(
         &mut self,
         topic: Uuid,
@@ -308,7 +308,7 @@ impl Client {
     }
 }
 
-/// The header that holds a record's number, also that of a tombstone.
+/// The header that holds a record's number. Unlike the value, it also exists in a tombstone.
 const NUMBER: &[u8] = b"number";
 /// The prefix of the keys that transactions write. Their values depend on the outcome, so they have their own checker.
 pub(super) const TRANSACTIONAL_KEY: &str = "t";
@@ -331,7 +331,7 @@ pub(super) fn encode(
     }
 }
 
-/// The record that [`encode`] made. None: no client of this history wrote it.
+/// The inverse of [`encode`]. Returns `None` if no client of this history wrote the record.
 pub fn decode(record: &records::Record) -> Option<Record> {
     let (name, number) = record.headers.first()?;
     let number = number.as_deref().filter(|_| name == NUMBER)?;

@@ -1,4 +1,4 @@
-//! The process of a controller, which is alike in every mode.
+//! The part of a controller process that all modes share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

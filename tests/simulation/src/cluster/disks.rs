@@ -18,7 +18,7 @@ const HIGH_WATERMARK_SLOT_BYTES: usize = 64;
 
 /// A snapshot of every disk at one instant.
 pub struct Backup {
-    /// Of brokers and controllers, by node.
+    /// The disks of brokers and controllers, indexed by node.
     disks: Vec<Disk>,
     ensemble: Ensemble,
 }

@@ -1,4 +1,4 @@
-//! What the controllers of a simulated cluster have committed, seen from outside in every mode.
+//! Observes the metadata that the controllers commit, in every mode.
 //!
 //! Each store that a controller opens is wrapped, so that its loads and commits are visible here immediately. The
 //! checkers and the failure model read this instead of querying the cluster. Every commit is checked: a leader epoch
@@ -33,44 +33,44 @@ struct Known {
     succession: Succession,
     /// The image of the active store.
     image: ClusterImage,
-    /// By topic id, partition and leader epoch.
+    /// The leader for each topic id, partition and leader epoch.
     leaders: BTreeMap<(Uuid, i32, i32), BrokerId>,
     /// The store handle that committed in each epoch of each store, numbered by `opened`.
     controllers: BTreeMap<(StoreName, ControllerEpoch), u64>,
     newest_epoch: Option<(StoreName, ControllerEpoch)>,
-    /// The first commit in that epoch.
+    /// The time of the first commit in `newest_epoch`.
     elected_at: Time,
     /// How often a controller has opened a store.
     opened: u64,
     violation: Option<String>,
     leavers: Vec<Leaver>,
-    /// Since when a leader that has followers is alone in the ISR.
+    /// When the ISR of each replicated partition shrank to only its leader.
     alone_since: BTreeMap<(Uuid, i32), Time>,
-    /// Who leads each partition, and since when.
+    /// The leader of each partition, and the time of its election.
     leading: BTreeMap<(Uuid, i32), (Option<BrokerId>, Time)>,
     /// How many topics of each name were deleted.
     deletions: BTreeMap<Arc<str>, u32>,
-    /// When the cluster has changed its mode last.
+    /// The time of the last mode switch.
     switched_at: Time,
     levels: Levels,
     healing: Option<HealingCheck>,
     deleted_topics: BTreeSet<Uuid>,
-    /// Topics that a serving store has lacked although they were not deleted.
+    /// Topics that were missing from the active store although they were not deleted.
     forgotten_topics: BTreeMap<Uuid, Arc<str>>,
-    /// Those of them whose name another topic had meanwhile.
+    /// The `forgotten_topics` whose name was reused while they were missing.
     displaced_topics: BTreeSet<Uuid>,
     /// The latest leader epoch of each partition that began with an unclean election.
     unclean_epochs: BTreeMap<(Uuid, i32), i32>,
-    /// The partitions with an unclean election that the checker has yet to take.
+    /// The partitions with an unclean election that the checker has not processed yet.
     unclean_elections: Vec<(Uuid, i32)>,
-    /// Of each controller's current disk.
+    /// The directory id of each controller's current disk.
     directory_ids: BTreeMap<ControllerId, Uuid>,
 }
 
 /// An active broker that left an ISR, though it still has a replica.
 pub struct Leaver {
     pub at: Time,
-    /// The first commit of the controller that removed it.
+    /// The time of the first commit by the controller that removed it.
     pub elected_at: Time,
     pub partition: TopicPartition,
     pub broker: BrokerId,
@@ -124,14 +124,14 @@ impl Metadata {
         std::mem::take(&mut self.lock().unclean_elections)
     }
 
-    /// Since when the leader of a partition has been alone in the ISR, though there are other replicas.
+    /// When the ISR of a replicated partition shrank to only its leader.
     pub fn alone_since(&self, topic: Uuid, partition: i32) -> Option<Time> {
         // The previous controller may have failed before the ISR change reached the leader.
         let known = self.lock();
         known.alone_since.get(&(topic, partition)).map(|since| known.elected_at.max(*since))
     }
 
-    /// Who leads a partition, and since when.
+    /// The leader of a partition, and the time of its election.
     pub fn leading(&self, topic: Uuid, partition: i32) -> Option<(Option<BrokerId>, Time)> {
         self.lock().leading.get(&(topic, partition)).copied()
     }
@@ -141,12 +141,12 @@ impl Metadata {
         self.lock().deletions.clone()
     }
 
-    /// When the cluster has changed its mode last; 0: never.
+    /// The time of the last mode switch, or 0 if there was none.
     pub fn switched_at(&self) -> Time {
         self.lock().switched_at
     }
 
-    /// A server starts with support for feature levels up to `cap`.
+    /// Records that a server has started with support for feature levels up to `cap`.
     pub fn started(&self, id: i32, cap: Level) {
         self.lock().levels.started(id, cap);
     }
@@ -233,7 +233,7 @@ impl Known {
                 continue;
             }
             let left = before.isr.iter().filter(|it| !after.isr.contains(it));
-            // A leader leaves the ISR only when it asks for that.
+            // A leader leaves the ISR only at its own request.
             let left = left.filter(|it| before.leader != Some(**it));
             let left = left.filter(|it| after.replicas.contains(it) && self.image.is_active(**it));
             let left = left.filter(|it| after.replica_state(**it) == ReplicaState::Online);
@@ -248,7 +248,7 @@ impl Known {
         }
     }
 
-    /// Takes the image of the store that serves. It may hold commits whose response was lost.
+    /// Reloads the image of the active store, which may contain commits whose response was lost.
     fn reload(&mut self) {
         let image = self.succession.image();
         let deleted =
@@ -388,7 +388,7 @@ struct WatchedStore {
     known: Metadata,
     name: StoreName,
     number: u64,
-    /// What this controller has loaded and committed since.
+    /// The image that this controller loaded, with its later commits applied.
     view: Mutex<(Offset, ClusterImage)>,
 }
 

@@ -1,7 +1,6 @@
 //! The servers of a simulated cluster: which node runs which one, and how they are started and stopped.
 //!
-//! Nodes are numbered in this order: brokers, controllers, further servers that the mode needs, the clients' machine
-//! and the operator's.
+//! Nodes are numbered in this order: brokers, controllers, ZooKeeper servers, the client node and the operator node.
 
 mod controller;
 mod disks;
@@ -57,8 +56,8 @@ pub enum Mode {
 
 /// Runs the controllers of a simulated cluster and the servers that they depend on.
 pub trait ControlPlane {
-    /// The process of a controller, or of a ZooKeeper server. It ends when `stop` resolves. The node
-    /// may be started again however it ended, so lasting state belongs into files below `Site::folder`.
+    /// The process of a controller or ZooKeeper server, which exits when `stop` resolves. The node may be restarted
+    /// after any exit, so persistent state belongs in files under `Site::folder`.
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()>;
 
     /// Called when a node starts or resumes, or is stopped, killed or frozen. Modes with their own failure detection
@@ -115,7 +114,7 @@ pub struct Site {
     pub folder: PathBuf,
     /// Where every controller reports what it commits.
     pub metadata: Metadata,
-    /// Its configuration, read as the programs read it. None for ZooKeeper servers.
+    /// The server configuration, parsed as in production. `None` for ZooKeeper servers.
     pub server: Option<Server>,
 }
 
@@ -406,7 +405,7 @@ impl Cluster {
 
 async fn terminated(stop: Stop) {
     if stop.await.is_err() {
-        // The sender is gone without a signal: the process is never asked to stop.
+        // The sender was dropped without a signal, so keep running.
         std::future::pending().await
     }
 }

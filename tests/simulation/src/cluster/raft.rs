@@ -16,11 +16,10 @@ use crate::system_calls::kernel;
 
 /// How long a sync takes on a disk without faults.
 const SYNC_TIME: Duration = Duration::from_millis(1);
-/// Few, so that a short history has snapshots, too.
+/// Low, so that short histories also take snapshots.
 pub const SNAPSHOT_AFTER_ENTRIES: u64 = 50;
 
-/// The disks with the logs of all controllers. Each log, of which a controller has one for each quorum, has a disk of
-/// its own. Clones share them.
+/// The raft logs of all controllers, with one simulated disk per controller and quorum. Clones share the disks.
 #[derive(Clone, Default)]
 pub struct Logs(Arc<Mutex<BTreeMap<(NodeId, Uuid), MemoryDisk>>>);
 

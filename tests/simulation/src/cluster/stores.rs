@@ -43,7 +43,7 @@ impl ControlPlane for Persistent {
 
 async fn run(site: Site, logs: Logs, stop: Stop) {
     let id = super::id_of(site.node);
-    // It stays locked until the process ends.
+    // The directory stays locked until the process exits.
     let directory = match directory::open(&site.folder, id, None) {
         Ok(directory) => Arc::new(directory),
         Err(error) => return tracing::error!("controller {id} ended: {error}"),

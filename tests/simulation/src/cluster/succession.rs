@@ -10,7 +10,7 @@ use metadata::{ClusterImage, ControllerEpoch, ModeRecord, Offset, Position, Reco
 /// Identifies a metadata store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoreName {
-    /// By the number of chroots that the operator has abandoned before it.
+    /// A ZooKeeper chroot, numbered by how many the operator abandoned before it.
     Chroot(usize),
     Quorum(Uuid),
 }
@@ -26,9 +26,9 @@ pub struct Succession {
     stores: BTreeMap<StoreName, Contents>,
     /// The active store and its generation. `None` until a store is opened.
     serving: Option<(StoreName, u32)>,
-    /// An operator fault has altered a store, and the runbook is not complete. Until then stores may go back or fork.
+    /// An operator fault has altered a store. Until the runbook completes, stores may roll back or diverge.
     tampered: bool,
-    /// The last term that a broker has used since then.
+    /// The last store and controller epoch in use since the operator fault.
     used: Option<(StoreName, ControllerEpoch)>,
     /// The generation of the last recovery. A store that it replaced may still accept writes, which have no effect.
     recovered_generation: u32,
@@ -36,7 +36,7 @@ pub struct Succession {
 
 #[derive(Clone, Default)]
 struct Contents {
-    /// Of the last commit.
+    /// The epoch of the last commit.
     epoch: ControllerEpoch,
     offset: Offset,
     image: ClusterImage,
@@ -47,7 +47,7 @@ struct Contents {
 pub enum Commit {
     /// A controller already loaded this commit before its writer got the response.
     Known,
-    /// A change of the cluster.
+    /// A metadata change in the active store.
     Change,
     /// It copied metadata from the active store to an inactive one.
     Copy,
@@ -65,7 +65,7 @@ pub fn name_of(store: &Store) -> StoreName {
 }
 
 impl Succession {
-    /// A controller has opened a store. The first one is that of the new cluster.
+    /// Records that a controller has opened a store. The first one opened is the initial active store.
     pub fn opened(&mut self, store: StoreName) {
         self.serving.get_or_insert((store, FIRST_GENERATION));
     }
@@ -74,7 +74,7 @@ impl Succession {
         self.tampered
     }
 
-    /// Suspends the checks after an operator fault, or resumes them from the store that serves now.
+    /// Suspends the checks after an operator fault, or resumes them from the active store.
     pub fn set_tampered(&mut self, tampered: bool) {
         (self.tampered, self.used) = (tampered, None);
         let serving = self.serving.map(|(store, _)| store).filter(|_| !tampered);
@@ -98,13 +98,13 @@ impl Succession {
         self.stores.get(&store).filter(|_| !self.tampered).map_or(0, |it| it.offset)
     }
 
-    /// The metadata of the cluster.
+    /// The image of the active store.
     pub fn image(&self) -> ClusterImage {
         let serving = self.serving.and_then(|(store, _)| self.stores.get(&store));
         serving.map(|it| it.image.clone()).unwrap_or_default()
     }
 
-    /// A leader of `store` has read it.
+    /// Records that the leader of `store` has loaded `image`.
     pub fn loaded(
         &mut self,
         store: StoreName,
@@ -132,7 +132,7 @@ impl Succession {
         }
     }
 
-    /// A store has accepted records.
+    /// Applies, checks and classifies a commit that `store` has accepted.
     pub fn committed(
         &mut self,
         store: StoreName,
@@ -180,14 +180,14 @@ impl Succession {
         Ok(Commit::Copy)
     }
 
-    /// After an operator fault, a store serves if a recovery created it, if it has committed a broker's request, or
-    /// if such a store has switched to it.
+    /// Tracks the active store after an operator fault. A store is active if a recovery created it, if it has committed
+    /// a broker's request, or if such a store has switched to it.
     fn follow(&mut self, store: StoreName, epoch: ControllerEpoch, records: &[Record]) -> Commit {
         let generation = epoch.generation;
         let image = &self.stores[&store].image;
         let mode = image.mode.as_deref();
         let serves = mode.map_or(generation == FIRST_GENERATION, |it| name_of(&it.serves) == store);
-        // Only a recovery starts a generation without leaving another store.
+        // Only a recovery starts a generation without switching from another store.
         let is_recovered =
             generation > FIRST_GENERATION && mode.is_some_and(|it| it.left_at_ms == 0);
         let is_used = self.used == Some((store, epoch))

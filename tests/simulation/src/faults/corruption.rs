@@ -14,7 +14,7 @@ use crate::kernel::NodeId;
 use crate::system_calls::kernel;
 
 const CORRUPT_BYTES: u64 = 16;
-/// The CRC does not cover it.
+/// The batch CRC does not cover the base offset.
 const BASE_OFFSET_LAST_BYTE: u64 = 7;
 
 struct CorruptBatch {
@@ -22,7 +22,7 @@ struct CorruptBatch {
     partition: Partition,
     node: NodeId,
     offsets: Range<i64>,
-    /// Also the offsets next to it that compaction has removed. Only intact neighbors prove a gap.
+    /// `offsets` plus the adjacent offsets that compaction has removed. Only intact neighbors prove such a gap.
     extent: Range<i64>,
 }
 
@@ -34,8 +34,8 @@ pub struct Corruption {
 }
 
 impl Corruption {
-    /// Corrupts a random batch that is below the checkpointed recovery point and intact on another
-    /// replica. Returns which.
+    /// Corrupts a random batch that is below the checkpointed recovery point and intact on another replica. Returns a
+    /// description of it.
     pub fn inject(
         &mut self,
         cluster: &mut Cluster,
@@ -88,9 +88,8 @@ impl Corruption {
         });
     }
 
-    /// The partitions with a corrupt batch whose last intact copy a fault has just destroyed, or a
-    /// reassignment has removed. A copy that a broker has deleted by itself is no excuse, so the
-    /// copies are counted only at those moments.
+    /// The partitions with a corrupt batch whose last intact copy was just removed by a fault or a reassignment. Copies
+    /// are counted only at those moments, so a broker that deletes the last one still fails the check.
     pub fn unrepairable(&mut self, cluster: &Cluster, after_fault: bool) -> Vec<(LogId, String)> {
         let mut found = Vec::new();
         for batch in &self.batches {
@@ -126,7 +125,7 @@ impl CorruptBatch {
         self.log == other.log && intersect(&self.offsets, &other.offsets)
     }
 
-    /// Whether this batch's replica cannot tell if it has the other batch.
+    /// Whether this corruption keeps its replica from telling if it has the `other` batch.
     fn may_hide(&self, other: &Self) -> bool {
         self.log == other.log && intersect(&self.extent, &other.offsets)
     }
@@ -190,7 +189,7 @@ fn stored_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
     found
 }
 
-/// Above this offset, recovery takes corruption for a torn write.
+/// Above this offset, log recovery treats corruption as a torn write.
 fn checkpointed_recovery_point(directory: &Path, of: &Partition) -> Option<i64> {
     if files_in(directory).any(|it| it.ends_with("truncated-recovery-point")) {
         return None;

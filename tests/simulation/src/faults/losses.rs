@@ -1,8 +1,8 @@
 //! Decides which partitions have lost more than `docs/concepts/guarantees.md` allows.
 //!
-//! `min.insync.replicas` - 1 brokers may lose data until a partition's ISR is complete again. A
-//! partition beyond that is *exposed*: the checker forgets what it had committed, and requires
-//! everything again from the moment at which the cluster has recovered.
+//! Up to `min.insync.replicas` - 1 brokers may lose data before a partition's ISR is full again. A partition that loses
+//! more is *exposed*: the checker no longer requires its committed records to be readable. All guarantees apply again
+//! to records that are committed after the cluster has recovered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +17,11 @@ const DEFAULT_MIN_ISR: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// The process has ended, and all that it wrote is still there.
+    /// The process exited without losing any written data.
     Crash,
     /// The replica has its records, but may be unable to read some of them.
     Unreadable,
-    /// What was not synced is gone.
+    /// Unsynced data is lost.
     Power,
     Disk,
 }
@@ -29,16 +29,16 @@ pub enum Loss {
 struct Event {
     broker: i32,
     loss: Loss,
-    /// The broker counts as back once it has registered with another one.
+    /// The broker counts as restarted once it has registered with a different incarnation id.
     incarnation: Option<Uuid>,
 }
 
-/// What has happened to the replicas of each partition since its ISR was last complete.
+/// The failures of each partition's replicas since its ISR was last full.
 #[derive(Default)]
 pub struct Losses(BTreeMap<LogId, Vec<Event>>);
 
 impl Losses {
-    /// Notes an event for every partition on a broker whose process ends.
+    /// Records a failure for every partition on a broker that stops.
     pub fn note(&mut self, image: &ClusterImage, broker: i32, loss: Loss) {
         let incarnation = image.brokers.get(&broker).map(|it| it.incarnation);
         for partition in image.partitions_on(broker) {

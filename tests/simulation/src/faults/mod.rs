@@ -1,9 +1,8 @@
-//! Begins and ends the faults of a history, each at its time.
+//! Starts and ends the faults of a history on schedule.
 //!
-//! In a history with `overlap`, a fault waits only for an earlier one of the same process, disk or
-//! link, and `storage` works out what remains guaranteed. In other histories a fault also waits
-//! until it cannot exceed the failure model. A process that ends by itself is started again, as a
-//! service manager would do.
+//! In a history with `overlap`, a fault waits only for an earlier one on the same process, disk or link, and `storage`
+//! determines which guarantees remain. In other histories a fault also waits until it cannot exceed the failure model.
+//! A process that exits unexpectedly is restarted, as by a service manager.
 
 mod corruption;
 mod losses;
@@ -26,25 +25,25 @@ use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Ti
 use crate::system_calls::kernel;
 use crate::world::World;
 
-/// Between machines, while nothing is wrong.
+/// The range of network latency without faults.
 const LATENCY: (Time, Time) = (MILLISECOND / 10, 2 * MILLISECOND);
 const DAMAGED_BYTES: u64 = 16;
-/// An active follower that its leader has not heard for this long may leave the ISR: a session, and half a second. Its last
-/// long poll may have begun before the fault.
+/// An unfenced follower may leave the ISR after this long without a fetch: the session timeout plus 500 ms, because its
+/// last long poll may have begun before the fault.
 const SILENCE_MAX: Time = 3_500 * MILLISECOND;
 /// How long after the last fault a controller may be elected: a ZooKeeper session has to expire first.
 const ELECTION_MAX: Time = 4 * SECOND;
 /// How long brokers may take to reach a new controller.
 const RECONNECT_MAX: Time = 2 * SECOND;
-/// A service manager's pause before it starts a process again.
+/// The delay before a process that exited is restarted.
 const RESTART_PAUSE_MS: u64 = 1_000;
 const SKIPPED: &str = "; skipped: ";
-/// How often a fault that must wait is looked at.
+/// The retry interval for a fault that cannot start or end yet.
 const RETRY: Time = 100 * MILLISECOND;
 
 #[derive(Default)]
 pub struct Faults {
-    /// In the order of their times.
+    /// Pending faults, ordered by start time.
     coming: VecDeque<(Time, Fault)>,
     active: Vec<(Time, Trouble)>,
     /// Brokers that stopped uncleanly since all ISRs were full.
@@ -53,27 +52,26 @@ pub struct Faults {
     has_reassignments: bool,
     /// One of `stopped` lost data.
     lossy: bool,
-    /// The incarnations of brokers that were stopped. Until such a broker has registered anew, an ISR that still names it
-    /// is not full.
+    /// The incarnation ids of stopped brokers. An ISR with such a broker is not full until it has registered again.
     old_incarnations: BTreeMap<i32, metadata::Uuid>,
-    /// Since when something is wrong, or not whole again.
+    /// The start of the first fault from which the cluster has not fully recovered.
     disturbed_since: Option<Time>,
-    /// Since when a fault may have kept a follower from its leader although both run.
+    /// The start of the period in which a fault may have kept a running follower from fetching.
     unheard_since: Option<Time>,
-    /// When the last such period ended that was long enough to shrink an ISR.
+    /// The end of the last such period that was long enough to shrink an ISR.
     silence_ended_at: Option<Time>,
     /// When each broker process was stopped, by its incarnation.
     stopped_at: BTreeMap<metadata::Uuid, Time>,
     checkpoint_interval: Time,
-    /// Brokers whose disk may have made them give up replicas.
+    /// Brokers whose replicas may have gone offline because of a disk fault.
     bad_disks: BTreeSet<i32>,
-    /// The fault that began last, and when. None once any fault has ended after that.
+    /// The latest fault and its start time. `None` if any fault has ended since.
     newest: Option<(Trouble, Time)>,
     /// The feature level of servers that are not upgraded.
     old_level: Option<i16>,
     incident: Incident,
     storage: Storage,
-    /// When a fault other than one of a log directory was last active.
+    /// When a fault other than a log directory fault was last active.
     pub last_general_fault: Time,
 }
 
@@ -113,7 +111,7 @@ impl Faults {
         self.coming.is_empty() && self.active.is_empty() && !self.incident.is_open()
     }
 
-    /// Whether every partition has all its replicas in sync, by brokers that have registered since they stopped.
+    /// Whether the cluster is healthy: every ISR is full, and every broker is unfenced in its current incarnation.
     pub fn is_whole(&self, image: &ClusterImage, brokers: usize, evidence: &Evidence) -> bool {
         if self.incident.is_open() {
             return false;
@@ -132,7 +130,7 @@ impl Faults {
         full && image.brokers.values().filter(|it| active(it)).count() == brokers
     }
 
-    /// Ends and begins what is due.
+    /// Ends and starts the faults that are due.
     pub fn advance(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
         let now = cluster.world.now();
         self.review_losses(cluster, evidence);
@@ -143,7 +141,7 @@ impl Faults {
         if is_whole {
             evidence.end_exposure();
             (self.stopped, self.lossy, self.old_incarnations) = Default::default();
-            // Who could not even learn of a new topic catches up a moment later.
+            // Allow a second for a broker that missed the creation of a topic to catch up.
             let is_calm = evidence.calm_since.is_some_and(|since| now >= since + SECOND);
             self.disturbed_since = self.disturbed_since.filter(|_| !is_calm);
             if self
@@ -163,7 +161,7 @@ impl Faults {
                     self.newest = None;
                     evidence.tell("fault", format!("{trouble}: ended"));
                 }
-                // The process is still stopping in order.
+                // The process is still shutting down, or blocked on its disk.
                 false => self.active.push((until.max(now) + RETRY, trouble)),
             }
         }
@@ -182,7 +180,7 @@ impl Faults {
                 continue;
             }
             if !self.is_allowed(&fault.what, &cluster.layout) {
-                // Everything behind it waits, too: the order is part of the history.
+                // Later faults wait too, to preserve their order.
                 self.coming.push_front((now + RETRY, fault));
                 break;
             }
@@ -194,7 +192,7 @@ impl Faults {
             self.newest = Some((what.clone(), now));
             let lasts = lasts_ms * MILLISECOND;
             if self.storage.history.overlap && may_destroy(&what) {
-                // The fault must not excuse a record that a broker has destroyed before it.
+                // Check first, so that the fault does not mask data loss that a broker has already caused.
                 check_last_copies(&self.storage.history, cluster, evidence);
             }
             let detail = self.begin(&what, now + lasts, cluster, evidence);
@@ -227,8 +225,8 @@ impl Faults {
         evidence.reached.add_fault(&kind_of(what), active.map(kind_of).chain(unrepaired));
     }
 
-    /// Whether the faults explain that `broker` has left an ISR at `at`: it can have lagged for `lag_max`, or its leader can
-    /// have heard nothing of it for a session.
+    /// Whether the faults justify an ISR shrink: the follower may have lagged for `lag_max`, or may not have reached
+    /// its leader for a session timeout.
     pub fn explain_leaving(&self, leaver: &Leaver, lag_max: Time) -> bool {
         let Leaver { at, elected_at, broker, incarnation, .. } = *leaver;
         self.bad_disks.contains(&broker)
@@ -236,18 +234,18 @@ impl Faults {
             || self.stopped_at.get(&incarnation).is_some_and(|since| at >= since + SILENCE_MAX)
             || self.disturbed_since.is_some_and(|since| at >= since + lag_max)
             || self.unheard_since.is_some_and(|since| at >= since + SILENCE_MAX)
-            // Its leader asked for that in time, and the request has waited for a controller.
+            // The leader requested the shrink during the fault, and the request waited for a controller election.
             || self.silence_ended_at.is_some_and(|end| elected_at <= end + ELECTION_MAX)
                 && at <= elected_at + RECONNECT_MAX
     }
 
-    /// The newest fault and when it began, if that is longer ago than `time` and no fault has ended since.
+    /// The latest fault and its start time, if it is older than `time` and no fault has ended since.
     pub fn newest_for(&self, time: Time) -> Option<(&Trouble, Time)> {
         let (trouble, since) = self.newest.as_ref().filter(|_| !self.incident.is_open())?;
         (now() > since + time).then_some((trouble, *since))
     }
 
-    /// Whether everything was well until the fault that began at `since`.
+    /// Whether the cluster was healthy until the fault that began at `since`.
     pub fn was_well_until(&self, since: Time) -> bool {
         self.disturbed_since == Some(since)
     }
@@ -267,7 +265,7 @@ impl Faults {
         within_the_model && !self.active.iter().any(meets)
     }
 
-    /// Returns details for the story.
+    /// Starts a fault. Returns details for the event log.
     fn begin(
         &mut self,
         what: &Trouble,
@@ -306,7 +304,7 @@ impl Faults {
                 let now = cluster.world.now();
                 let is_recent = logs.any(|it| now < it.last_written + self.checkpoint_interval);
                 if is_only_one && (is_recent || self.bad_disks.contains(&id_of(node))) {
-                    // Above the last checkpoint, corruption looks like a torn append. A full disk takes no checkpoint.
+                    // Above the last checkpoint, corruption looks like a torn write. A full disk prevents checkpoints.
                     return "; nothing corrupted: the recovery point may not be checkpointed"
                         .into();
                 }
@@ -402,7 +400,7 @@ impl Faults {
         String::new()
     }
 
-    /// False: the fault cannot end yet.
+    /// Returns false if the fault cannot end yet.
     fn end(&mut self, what: &Trouble, cluster: &mut Cluster) -> bool {
         let layout = cluster.layout.clone();
         let place = |place: &Machine| node_of(*place, &layout);
@@ -445,14 +443,14 @@ impl Faults {
             | Trouble::Unreadable { on: of, .. }
             | Trouble::SlowDisk { of, .. } => {
                 cluster.world.set_disk_faults(place(of), DiskFaults::default());
-                // A node that never yields has been charged for slow writes beyond the end of the fault.
+                // Slow writes may have advanced the clock of a node that never yields past the end of the fault.
                 return kernel(|it| it.is_busy(place(of))) != Some(true);
             }
         }
         true
     }
 
-    /// Notes the incarnation of a broker that stops: until it has registered again, an ISR that names it is not full.
+    /// Records the incarnation id of a broker that stops. An ISR with it is not full until it has registered again.
     fn stops(&mut self, node: NodeId, cluster: &Cluster) {
         if cluster.layout.broker_nodes().contains(&node) {
             let id = id_of(node);
@@ -467,7 +465,7 @@ impl Faults {
         }
     }
 
-    /// Has processes started again that ended and should not have.
+    /// Schedules a restart for each process that exited unexpectedly.
     fn restart(&mut self, now: Time, cluster: &mut Cluster, evidence: &mut Evidence) {
         let brokers = (1..=cluster.layout.brokers).map(Machine::Broker);
         for place in brokers.chain((1..=cluster.layout.controllers).map(Machine::Controller)) {
@@ -488,7 +486,7 @@ impl Faults {
     }
 }
 
-/// The process that a fault ends or stops.
+/// The process that a fault stops or freezes.
 fn process_of(trouble: &Trouble) -> Option<Machine> {
     match trouble {
         Trouble::Kill(place)
@@ -502,7 +500,7 @@ fn process_of(trouble: &Trouble) -> Option<Machine> {
     }
 }
 
-/// The first word of a fault in a history.
+/// The fault's keyword in the text format.
 fn kind_of(trouble: &Trouble) -> String {
     trouble.to_string().split(' ').next().unwrap_or_default().to_owned()
 }
@@ -528,7 +526,7 @@ fn is_of_directory(trouble: &Trouble) -> bool {
     )
 }
 
-/// Whether a fault can keep a follower from its leader although both run.
+/// Whether a fault can keep a running follower from fetching from a running leader.
 fn silences(trouble: &Trouble) -> bool {
     matches!(
         trouble,
@@ -543,7 +541,7 @@ fn silences(trouble: &Trouble) -> bool {
     )
 }
 
-/// What a fault changes, and at which machine. Two faults of the same thing follow one another.
+/// The resource and node that a fault affects. Faults on the same resource never overlap.
 fn subject_of(trouble: &Trouble, layout: &Layout) -> (&'static str, Option<NodeId>) {
     let (what, place) = match trouble {
         Trouble::Cut { .. } | Trouble::Isolate { .. } => ("links", None),
@@ -564,7 +562,7 @@ fn subject_of(trouble: &Trouble, layout: &Layout) -> (&'static str, Option<NodeI
     (what, place.map(|it| node_of(it, layout)))
 }
 
-/// Whether the cluster has such machines: servers of an ensemble are there in one mode only.
+/// Whether a fault applies to this cluster, which may have no ZooKeeper servers.
 fn concerns(trouble: &Trouble, layout: &Layout) -> bool {
     let is_there = |place: Machine| !matches!(place, Machine::Server(_)) || layout.servers > 0;
     match trouble {
@@ -576,7 +574,7 @@ fn concerns(trouble: &Trouble, layout: &Layout) -> bool {
     }
 }
 
-/// Where the cluster has fewer machines than the history names, counting begins again with the first.
+/// Machine numbers wrap around if the cluster has fewer machines than the history names.
 fn node_of(place: Machine, layout: &Layout) -> NodeId {
     match place {
         Machine::Broker(number) => (number - 1) % layout.brokers,
@@ -590,7 +588,7 @@ fn replicas(image: &ClusterImage, of: &Partition) -> usize {
     image.partition(&of.topic.as_str().into(), of.index).map_or(0, |it| it.replicas.len())
 }
 
-/// Damages a block in the middle of the largest segment in a partition's directory. Returns where.
+/// Corrupts a block in the middle of the largest segment in a partition's directory. Returns the location.
 fn damage(world: &mut World, directory: &Path) -> Option<String> {
     let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
     let logs = files.filter(|it| it.extension().is_some_and(|it| it == "log"));

@@ -18,7 +18,7 @@ use crate::system_calls::kernel;
 
 /// How long a server is down when the operator restarts it.
 const RESTART: Time = 100 * MILLISECOND;
-/// When the operator turns to the brokers' logs, if the commands have not helped.
+/// How long after the last fault the operator inspects the brokers' logs, if the commands have not helped.
 const READS_LOGS_AFTER: Time = 10 * SECOND;
 /// How long the runbook may take while no fault is active.
 const RUNBOOK_TIMEOUT: Time = 120 * SECOND;
@@ -31,7 +31,7 @@ pub(super) struct Incident {
     stage: Stage,
     /// What the operator knows about the incident.
     runbook: Runbook,
-    /// A run that the player has yet to start.
+    /// A runbook that `play` has yet to start.
     due: Option<Runbook>,
     last_fault: Time,
     backup: Option<Backup>,
@@ -122,7 +122,7 @@ impl Faults {
         }
     }
 
-    /// An only replica with a log in each directory stays offline until one is renamed to a stray.
+    /// A sole replica with a log in both directories stays offline until the operator renames one to a stray.
     fn choose_among_two_logs(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
         let image = cluster.metadata.image();
         for partition in image.partitions.values() {

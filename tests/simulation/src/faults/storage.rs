@@ -1,5 +1,5 @@
-//! Injects the faults that may overlap beyond the failure model, and tells the checker what they
-//! leave of each partition's guarantee.
+//! Injects the storage faults that may exceed the failure model, and tells the checker which partitions lose their
+//! durability guarantee.
 
 use std::rc::Rc;
 
@@ -12,9 +12,9 @@ use crate::judge::{Evidence, LogId, excuse_destroyed, now};
 use crate::kernel::{MILLISECOND, NodeId, PowerCutTrigger, SECOND, Time, used_bytes};
 use crate::system_calls::kernel;
 
-/// How long a power cut waits for its activity.
+/// How long a power cut trigger stays armed.
 pub(super) const TRIGGER_WINDOW: Time = 2 * SECOND;
-/// How long after the last fault the scrubber must have had every corrupt batch repaired.
+/// The scrubber must get every corrupt batch repaired within this time after the last fault.
 const SCRUB_MAX: Time = 15 * SECOND;
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(super) struct Storage {
     pub(super) history: Rc<History>,
     losses: Losses,
     corruption: Corruption,
-    /// The power cuts that wait for their activity: the node, and how long it then stays down.
+    /// The armed power cut triggers: the node, and its downtime once the trigger fires.
     armed: Vec<(NodeId, Time)>,
     /// Whether a fault has destroyed data since the last review.
     has_destroyed: bool,
@@ -33,7 +33,7 @@ impl Storage {
         Self { history, ..Self::default() }
     }
 
-    /// Notes what happens to a broker whose process ends now.
+    /// Records the kind of data loss on a broker that stops.
     pub(super) fn note(&mut self, cluster: &Cluster, node: NodeId, loss: Loss) {
         if self.history.overlap && cluster.layout.broker_nodes().contains(&node) {
             cluster.metadata.with(|image| self.losses.note(image, id_of(node), loss));
@@ -41,7 +41,7 @@ impl Storage {
         }
     }
 
-    /// A corrupt batch that the scrubber has yet to find or to have repaired.
+    /// The location of a corrupt batch that is not repaired yet, if the scrubber is enabled.
     fn unscrubbed(&self, evidence: &Evidence) -> Option<String> {
         self.history.setting("janus.log.scrub.interval.ms")?;
         let mut remaining = self.corruption.remaining();
@@ -52,7 +52,7 @@ impl Storage {
 }
 
 impl Faults {
-    /// Begins one of the faults of this module. Returns details for the story, or why it is skipped.
+    /// Returns details for the event log, or the reason why the fault is skipped.
     pub(super) fn begin_storage_fault(
         &mut self,
         what: &Trouble,
@@ -125,8 +125,8 @@ impl Faults {
         }
     }
 
-    /// Exposes the partitions that have lost more than the failure model allows, and has the
-    /// operator attend to them.
+    /// Suspends the guarantee of partitions that have lost more than the failure model allows, and opens an incident
+    /// for the operator.
     pub(super) fn review_losses(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
         let Storage { history, losses, corruption, has_destroyed, .. } = &mut self.storage;
         let mut exposed = cluster.metadata.take_unclean_elections();
@@ -174,7 +174,7 @@ impl Faults {
         }
     }
 
-    /// Whether the scrubber, if it runs, has had every corrupt batch repaired.
+    /// Whether every corrupt batch is repaired, or the scrubber is disabled.
     pub fn is_scrubbed(&self, evidence: &Evidence) -> bool {
         self.storage.unscrubbed(evidence).is_none()
     }

@@ -1,4 +1,4 @@
-//! Defects that a history can plant in its own process, to test the runner's limits.
+//! Defects that a history can trigger in its own process, to test the runner's limits.
 
 use std::hint::black_box;
 use std::sync::Mutex;

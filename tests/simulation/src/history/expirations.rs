@@ -4,7 +4,7 @@ use super::generate::Draw;
 use super::situations::add_fault;
 use super::{History, Machine, Operation, Trouble};
 
-/// The shortest `offsets.retention.minutes` passes only if a clock jumps.
+/// Even the minimum `offsets.retention.minutes` elapses only if a clock jumps.
 const JUMP_MS: i64 = 90_000;
 
 pub(super) fn add(draw: &mut Draw, history: &mut History) {

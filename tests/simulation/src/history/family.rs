@@ -28,7 +28,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// The families that ordinary seeds draw from. Any other is on trial, and needs `--family`.
+    /// The families that seeds use by default. Any other is experimental, and needs `--family`.
     pub const ON: &[Self] = &[
         Self::Roll,
         Self::Return,

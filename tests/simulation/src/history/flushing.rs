@@ -10,7 +10,7 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
         let messages = if draw.one_in(4) { draw.between(2, 20) } else { 1 };
         topic.settings.push(setting("flush.messages", messages));
     }
-    // Also for the topics of the coordinators.
+    // The broker default also applies to the internal topics.
     if draw.one_in(2) {
         history.set("log.flush.interval.messages", 1);
     }

@@ -128,7 +128,7 @@ impl Incident<'_> {
         self.restart_brokers();
     }
 
-    /// One or two of three controllers lose their disks. The third one may have missed the changes.
+    /// One or two of three controllers lose their disks. A survivor may have missed the changes since the backup.
     fn lose_controllers(&mut self) {
         let controllers = self.three_controllers();
         if self.draw.one_in(2) {
@@ -213,7 +213,7 @@ impl Incident<'_> {
         self.fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
-    /// The brokers that know the changes may return at any step of an early recovery.
+    /// The brokers with the latest metadata may restart at any step of an early recovery.
     fn restart_brokers_or_recover_early(&mut self) {
         if !self.draw.one_in(4) {
             return self.restart_brokers();

@@ -1,7 +1,7 @@
 //! Generates clusters of any size and replication, with disk faults that overlap freely.
 //!
-//! No combination is avoided. Each seed draws its own settings and a few kinds of faults, within the
-//! focus of its family, and the checker works out what the result guarantees (`faults/losses`).
+//! No combination is excluded. Each seed selects its own settings and a few kinds of faults, within the focus of its
+//! family, and the checker determines which guarantees remain (`faults/losses`).
 
 use super::generate::{Draw, setting};
 use super::situations::{add_client, add_fault, once, step, wait};
@@ -65,7 +65,7 @@ const KINDS: [Kind; 20] = [
     Kind::RestoredDisk,
 ];
 
-/// The kinds that take a broker or its data away.
+/// The kinds that make a broker or its data unavailable.
 const OUTAGES: [Kind; 7] = [
     Kind::Kill,
     Kind::CrashLoop,
@@ -76,14 +76,14 @@ const OUTAGES: [Kind; 7] = [
     Kind::LostDisk,
 ];
 
-/// What a family makes certain or more likely. Everything else is drawn as in any other history.
+/// The parameters that a family fixes or biases. All others are random, as in any history.
 #[derive(Clone, Copy)]
 struct Focus {
     /// Every history has these faults, and may have one more kind.
     kinds: &'static [Kind],
     brokers: &'static [usize],
     replication_factors: &'static [usize],
-    /// Whether topics are compacted; `None` leaves it to chance.
+    /// Whether topics are compacted. `None` chooses at random.
     compacted: Option<bool>,
     /// Whether faults are so close together that several often hit one partition.
     is_dense: bool,
@@ -339,7 +339,7 @@ impl Generator<'_> {
             }
             Kind::Terminate => Trouble::Terminate(on),
             Kind::PowerCut => Trouble::PowerCut(on),
-            // The sealed segment is synced a few changes after the roll.
+            // The rolled segment is synced a few disk operations after the roll.
             Kind::PowerCutDuring if self.family == Some(Family::Roll) => Trouble::PowerCutDuring {
                 activity: Activity::Roll,
                 changes: draw.below(4) as u32,
@@ -451,7 +451,7 @@ impl Generator<'_> {
         add_client(history, Producer::Once, steps);
     }
 
-    /// A partition, and one of the brokers that it starts on.
+    /// A random partition, and one of its initial replicas.
     fn replica(&mut self) -> (Partition, i32) {
         let is_victim = self.draw.one_in(3);
         let topics = &self.history.topics[..if is_victim { 1 } else { self.history.topics.len() }];

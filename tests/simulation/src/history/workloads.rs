@@ -74,7 +74,7 @@ fn output_settings(draw: &mut Draw, history: &mut History) -> Vec<Setting> {
     settings
 }
 
-/// One in three producers gets a twin with the same transactional id.
+/// One in three producers gets a second instance with the same transactional id.
 fn add_producer(draw: &mut Draw, history: &mut History, id: &str, mut to: Vec<Partition>) {
     let version = draw.between(1, 2) as i16;
     let twin = draw.one_in(3).then(|| draw.between(1, 2) as i16);
@@ -169,7 +169,7 @@ fn markers_compacted_during_outage(draw: &mut Draw, history: &mut History) {
     add_fault(history, draw.between(200, 600), draw.between(2_000, 3_000), kill);
 }
 
-/// Each broker coordinates one producer, and the second one to die may have loaded a decision that only it has.
+/// Each broker coordinates one producer. The second one to die may have loaded an unreplicated Prepare record.
 fn coordinators_die_in_turn(draw: &mut Draw, history: &mut History) {
     history.set("transaction.state.log.num.partitions", 3);
     let outputs = add_topic(draw, history, "x", 3, Vec::new());
@@ -226,7 +226,7 @@ fn kill_stalled_leaders(
     }
 }
 
-/// Members of both protocols come and go, which converts the group back and forth.
+/// Members of both protocols join and leave, which converts the group back and forth.
 fn group(draw: &mut Draw, history: &mut History) {
     for (key, value) in [
         ("session.timeout.ms", Member::SESSION_MS),
@@ -285,7 +285,7 @@ fn group(draw: &mut Draw, history: &mut History) {
     }
 }
 
-/// Records are rare, so that no later one hides a missing wake-up.
+/// Produces rarely, so that a later record does not mask a delayed fetch that was not woken.
 fn follower_reads(draw: &mut Draw, history: &mut History) {
     enable_follower_reads(history);
     let from = add_topic(draw, history, "f", 1, Vec::new()).remove(0);

@@ -19,7 +19,7 @@ use crate::kernel::{MILLISECOND, WALL_AT_START};
 #[derive(Default)]
 struct View {
     offsets: Range<i64>,
-    /// Plain and committed records: numbers by offset.
+    /// The numbers of non-transactional and committed records, by offset.
     visible: BTreeMap<i64, u64>,
     /// Records without a marker, by producer id.
     open: BTreeMap<i64, BTreeMap<i64, u64>>,
@@ -123,7 +123,7 @@ impl StoredLog {
     }
 }
 
-/// None: the replica has a corrupt block that its broker has not read yet.
+/// Returns `None` if the replica has a corrupt block, which its broker may not have read yet.
 pub(super) fn read_log(directory: &Path) -> Option<StoredLog> {
     let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
     let mut segments: Vec<PathBuf> =

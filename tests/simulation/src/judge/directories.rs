@@ -1,4 +1,4 @@
-//! Checks that a full, failed or missing log directory costs only its own replicas.
+//! Checks that a full, failed or missing log directory affects only its own replicas.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ const RECONNECT_MAX: Time = 4 * SECOND;
 /// How long a full directory may keep an incomplete copy of a lost replica.
 const DROP_MAX: Time = 2 * SECOND;
 
-/// `last_fault` is when a fault other than one of a directory was last active.
+/// `last_fault` is when a fault other than a log directory fault was last active.
 pub fn check_directories(
     history: &History,
     cluster: &Cluster,

@@ -1,5 +1,4 @@
-//! What the clients of a history did and saw. Apart from this, the judges only look at the files and metadata that are
-//! left at the end.
+//! The requests and results that clients have recorded. The checkers use these, the files and the metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,16 +16,16 @@ use crate::history::Partition;
 use crate::kernel::{SECOND, Time};
 use crate::system_calls::kernel;
 
-/// How long a client may have to wait for an answer while nothing is wrong.
+/// How long an operation may take while no fault is active.
 pub const WAIT_TIMEOUT: Time = 10 * SECOND;
-/// The client that reads everything when all is over.
+/// The client that performs the final read of all partitions.
 pub const LAST_READER: u32 = 0;
 /// The client that follows the runbook.
 pub const OPERATOR: u32 = 499;
-/// How long a broker may still answer for a deleted topic after another one got its name.
+/// How long a broker may still serve a deleted topic after it was recreated.
 const OLD_TOPIC_MAX: Time = 5 * SECOND;
 
-/// Simulated time since the start of the world.
+/// Simulated time since the start of the simulation.
 pub fn now() -> Time {
     kernel(|it| it.elapsed()).unwrap_or_default()
 }
@@ -36,19 +35,19 @@ pub struct Evidence {
     pub events: Vec<Event>,
     /// The first violation.
     pub violation: Option<Violation>,
-    /// By topic id and partition, so that a topic and a later one of the same name are kept apart.
+    /// Keyed by topic id and partition, so that a recreated topic has separate entries.
     pub logs: BTreeMap<(Uuid, i32), Log>,
-    /// Since when nothing is wrong with the cluster. None: something is.
+    /// The start of the current fault-free period. `None` during a fault or an incident.
     pub calm_since: Option<Time>,
-    /// Topics that somebody wanted to be deleted.
+    /// Topics whose deletion a client has requested.
     pub deleted: BTreeSet<Uuid>,
     /// How often a client sent a request to delete a topic of this name.
     pub deletions_wanted: BTreeMap<String, u32>,
-    /// Names of topics that may be deleted at any time: the request was sent, and there was no answer.
+    /// Names of topics that may be deleted at any time, because a DeleteTopics request got no response.
     pub deletions_under_way: BTreeSet<String>,
-    /// Deletions of records whose outcome is unknown, by partition: they may hit the next topic of that name.
+    /// The offsets of DeleteRecords requests with an unknown outcome. They may also apply to a recreated topic.
     pub trims_under_way: BTreeMap<Partition, i64>,
-    /// Brokers with a damaged block somewhere.
+    /// Brokers that have a corrupt block.
     pub damaged: BTreeSet<i32>,
     /// Topics that lost more than the failure model allows. They may be unreadable, but a client that can read them
     /// must find everything.
@@ -68,20 +67,20 @@ pub struct Evidence {
     /// When the last fault ended.
     pub faults_ended: Option<Time>,
     pub reached: Reached,
-    /// Every id that a broker has assigned.
+    /// Every producer id that a broker has assigned.
     pub producer_ids: BTreeSet<i64>,
     pub transactions: Transactions,
     pub users: BTreeMap<String, AccessChange>,
     /// By group id.
     pub groups: BTreeMap<String, Ownership>,
-    /// By the number that stands in the offset's metadata: the topic that it was committed for, once that is certain.
+    /// The topic id of each offset commit, once known. Indexed by the number in the commit's metadata.
     commits: Vec<Option<Uuid>>,
     records: u64,
     /// Counts the single-use process numbers that the history checker gets.
     strangers: u32,
 }
 
-/// One line of the story.
+/// One line of the event log.
 pub struct Event {
     pub at: Time,
     pub who: String,
@@ -90,33 +89,33 @@ pub struct Event {
     pub times: u32,
 }
 
-/// One partition of one topic.
+/// What clients have written to and read from one partition.
 pub struct Log {
     pub partition: Partition,
     pub history: lab_history::History,
     key: Key,
     /// The numbers of all records that clients have sent.
     sent: Vec<u64>,
-    /// The offsets and numbers of the records that were committed before an exposure, and that no
-    /// fault has destroyed. They need not be served, but must stay on some disk.
+    /// The offsets and numbers of the records that were committed before the guarantee was suspended, and that no fault
+    /// has destroyed. They need not be served, but must stay on some disk.
     pub(super) formerly_committed: BTreeSet<(i64, u64)>,
-    /// What all in-sync replicas have, by offset.
+    /// The numbers of the records that were acknowledged with acks=all, by offset.
     pub acknowledged: BTreeMap<i64, u64>,
     /// Records that were acknowledged with acks=all or returned to a consumer, by offset.
     pub committed: BTreeMap<i64, u64>,
-    /// Records with keys, as far as their offsets are known: offset, record, whether it is a tombstone.
+    /// By key and offset, where that is known: the record number, and whether it is a tombstone.
     pub keys: BTreeMap<u32, BTreeMap<i64, (u64, bool)>>,
     /// Keys with a tombstone that was not acknowledged: it may be at any offset, or nowhere.
     pub perhaps_erased: BTreeSet<u32>,
-    /// What the last reader found.
+    /// The records that the final read returned, by offset.
     pub found: BTreeMap<i64, Record>,
-    /// Whether the last reader came to the end.
+    /// Whether the final read reached the end offset.
     pub found_all: bool,
     /// A client asked to delete everything before this offset.
     pub trimmed_to: i64,
     /// When its last record was acknowledged.
     pub last_written: Time,
-    /// The highest end that any client was told.
+    /// The highest end offset that ListOffsets has returned.
     latest: i64,
     first_seen: Time,
 }
@@ -149,7 +148,7 @@ impl Evidence {
         }
     }
 
-    /// Whether a client that began to wait at `since` should have been answered by now.
+    /// Whether an operation that started at `since` should have completed by now.
     pub fn is_overdue(&self, since: Time) -> bool {
         self.is_overdue_by(since, 0)
     }
@@ -187,7 +186,7 @@ impl Evidence {
         })
     }
 
-    /// A batch was sent. `first_offset`: where all replicas have it, if that was said.
+    /// Records a produced batch. `first_offset` is its base offset, if an acks=all response had one.
     pub fn sent(
         &mut self,
         client: u32,
@@ -199,7 +198,7 @@ impl Evidence {
         let is_exposed = self.exposure.is_exposed((to.0, to.1.index));
         let outcome = if is_exposed && outcome == Outcome::Ok { Outcome::Info } else { outcome };
         let first_offset = first_offset.filter(|_| !is_exposed);
-        // A batch without an answer may arrive after the next one: the checker must not expect it in order.
+        // An unacknowledged batch may arrive after the next one, so the checker must not expect it in order.
         let process = if outcome == Outcome::Ok { client * 2 } else { self.stranger() };
         let log = self.log(to.0, to.1);
         if first_offset.is_some() {
@@ -219,7 +218,7 @@ impl Evidence {
         }
     }
 
-    /// A client read records on from where it was. `jumped`: it went elsewhere before.
+    /// Records a fetch result. `jumped` means that the client reset its position before the fetch.
     pub fn read(
         &mut self,
         client: u32,
@@ -251,7 +250,7 @@ impl Evidence {
         }]));
     }
 
-    /// A request to delete a topic is about to be sent. `topic`: what has the name now.
+    /// Called before a DeleteTopics request is sent. `topic` is the current id for `name`.
     pub fn asks_to_delete(&mut self, name: &str, topic: Option<Uuid>) {
         *self.deletions_wanted.entry(name.to_owned()).or_default() += 1;
         self.deleted.extend(topic);
@@ -269,14 +268,14 @@ impl Evidence {
         self.deleted.contains(&topic) || self.deletions_under_way.contains(name)
     }
 
-    /// Before the end is asked for: it must not be less than this.
+    /// The lowest end offset that a ListOffsets request sent now may return.
     pub fn least_end(&mut self, topic: Uuid, partition: &Partition) -> i64 {
         let log = self.log(topic, partition);
         let acknowledged = log.acknowledged.keys().next_back().map_or(0, |last| last + 1);
         acknowledged.max(log.latest)
     }
 
-    /// A client was told where the partition ends, by name.
+    /// Checks that the end offset from ListOffsets, which identifies topics by name, is not below `least`.
     pub fn saw_end(&mut self, topic: Uuid, partition: &Partition, least: i64, end: i64) {
         if self.exposure.is_exposed((topic, partition.index)) {
             return;
@@ -294,18 +293,18 @@ impl Evidence {
         }
     }
 
-    /// Before an offset is committed; returns what to write beside it.
+    /// Called before an offset commit. Returns the number to store in its metadata.
     pub fn commits(&mut self) -> usize {
         self.commits.push(None);
         self.commits.len() - 1
     }
 
-    /// The commit was acknowledged, and the topic was the same one all the time.
+    /// Records that an offset commit succeeded, and that its topic was not recreated meanwhile.
     pub fn committed(&mut self, number: usize, topic: Uuid) {
         self.commits[number] = Some(topic);
     }
 
-    /// A group was told an offset that commit `number` wrote, while `topic` had the name.
+    /// Checks that a fetched offset, written by commit `number`, belongs to `topic` and not to a deleted predecessor.
     pub fn saw_committed(&mut self, number: usize, topic: Uuid, group: &str, of: &Partition) {
         let Some(Some(committed_for)) = self.commits.get(number) else { return };
         if *committed_for != topic {
@@ -317,13 +316,13 @@ impl Evidence {
         }
     }
 
-    /// The offset before which records may have been deleted, because a client asked for that.
+    /// The offset below which DeleteRecords may have removed records.
     pub fn trimmed_to(&self, log: &Log) -> i64 {
         let doubtful = self.trims_under_way.get(&log.partition).copied().unwrap_or(0);
         log.trimmed_to.max(doubtful)
     }
 
-    /// Forgets what a partition has committed. Each of its records may or may not be there now.
+    /// Marks the outcome of every write to a partition as unknown.
     pub(super) fn forget_commits(&mut self, id: (Uuid, i32)) {
         let Some(mut log) = self.logs.remove(&id) else { return };
         log.history = lab_history::History::new();

@@ -11,16 +11,16 @@ use crate::history::{History, Operation};
 
 #[derive(Default)]
 pub struct Exposure {
-    /// The partitions that are exposed now, with the names of their topics.
+    /// The partitions whose guarantee is currently suspended, with their topic names.
     current: BTreeMap<LogId, String>,
-    /// How often the exposure of each partition has begun or ended.
+    /// How often each partition's guarantee was suspended or restored.
     changes: BTreeMap<LogId, u32>,
     /// Whether a partition that transactions depend on was ever exposed.
     pub voids_transactions: bool,
-    /// The topics that transactions write to, once they are void.
+    /// The exposed topics that transactions use.
     transactional_topics: BTreeSet<String>,
-    /// The same topics, once the coordinator may assign a producer epoch again. A partition then
-    /// takes new batches for duplicates.
+    /// All topics that transactions use, once the coordinator may reuse a producer epoch. A partition then treats new
+    /// batches as duplicates.
     with_reused_epochs: BTreeSet<String>,
 }
 
@@ -46,7 +46,7 @@ impl Exposure {
         self.current.values().any(|topic| topic.starts_with("__"))
     }
 
-    /// A transaction is atomic only while all of its partitions keep their records.
+    /// Whether to ignore a violation, because a transaction is atomic only while all its partitions keep their records.
     pub(super) fn excuses(&self, kind: &str, subject: &str) -> bool {
         let topic = subject.split('/').next().unwrap_or_default();
         let is_of_consumer = matches!(kind, "unstable" | "follower" | "wake-up" | "lost")

@@ -1,6 +1,6 @@
-//! Checks that a topic with `flush.messages=1` acknowledges no record that a power failure could still take.
+//! Checks that a topic with `flush.messages=1` acknowledges no record that a power failure could still lose.
 //!
-//! The checker asks the simulated disks what is not synced, so it needs no power failure at the right moment.
+//! The checker inspects the unsynced data on the simulated disks, so it needs no precisely timed power failure.
 
 use std::path::Path;
 

@@ -1,7 +1,8 @@
 //! Checks that Janus never destroys the last copy of a committed record.
 //!
-//! A record is excused only if a fault destroyed its last intact copy, beyond the failure model. Any other record that
-//! is on no disk was destroyed by a broker. The checker reads the files itself and does not depend on what brokers report.
+//! A record may be missing only if a fault beyond the failure model destroyed its last intact copy. Any other record
+//! that is on no disk was destroyed by a broker. The checker reads the files itself and does not depend on what brokers
+//! report.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,7 @@ pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Ev
     }
 }
 
-/// Called right after a fault that destroys data, before any broker has run.
+/// Stops requiring the records that a fault has just destroyed. Call it before any broker runs again.
 pub fn excuse_destroyed(cluster: &Cluster, evidence: &mut Evidence) {
     for ((topic, _), log) in &mut evidence.logs {
         let destroyed = on_no_disk(cluster, *topic, log, log.formerly_committed.clone());

@@ -1,7 +1,6 @@
-//! What must hold in every history: judged from what clients saw, from the metadata, and from the files of replicas.
+//! Checks the invariants of a history against the clients' results, the metadata and the replicas' files.
 //!
-//! Some violations are found while the history runs, by clients and the player, and reported to `evidence`. This file
-//! judges the rest when the history is over.
+//! Clients and `play` report some violations to `evidence` during the run. This module checks the rest at the end.
 
 mod abort_index;
 mod committed_view;
@@ -35,12 +34,12 @@ pub use users::{Access, check_users};
 use crate::history::{History, Operation};
 use evidence::Log;
 
-/// Something that must never be.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// One word, the same for the same kind of thing.
+    /// A one-word category.
     pub kind: &'static str,
-    /// The partition or topic that it is about.
+    /// The affected partition or topic.
     pub subject: String,
     pub what: String,
 }
@@ -70,13 +69,13 @@ impl Policy {
     }
 }
 
-/// Judges what the clients saw, once the last reader has read everything that is left.
+/// Checks the clients' results after the final read.
 pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &ClusterImage) {
     let logs = std::mem::take(&mut evidence.logs);
     for ((topic, _), log) in &logs {
         let policy = Policy::of(history, &log.partition.topic);
         let trimmed_to = evidence.trimmed_to(log);
-        // Level 1 has no proof of a deletion, so a recovery may start a deleted topic again with empty logs.
+        // Feature level 1 does not record deletions, so a recovery may recreate a deleted topic with empty logs.
         let may_restart =
             history.level == Some(1) && evidence.metadata_lost && evidence.deleted.contains(topic);
         if !may_restart {
@@ -94,7 +93,7 @@ pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &Cluste
     evidence.logs = logs;
 }
 
-/// The history checker of the lab, without its findings that deletions explain.
+/// Runs the `lab_history` checker, ignoring gaps that retention, compaction or DeleteRecords can explain.
 fn check_order(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Evidence) {
     let complete = !policy.expires && !policy.compacts && trimmed_to == 0;
     let verdict = lab_history::check(&log.history, FinalRead::Partial);
@@ -132,7 +131,7 @@ fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut
     evidence.object("lost", &log.partition, what);
 }
 
-/// A reader of a whole compacted log finds the last value of each key. `found` is what `readers` found.
+/// Checks that `found`, a whole compacted log, has the latest value of each key. `readers` is for the error message.
 fn check_keys(
     log: &Log,
     found: &BTreeMap<i64, Record>,
@@ -165,7 +164,7 @@ fn check_keys(
     }
 }
 
-/// One request deletes one topic, however often the brokers send it on.
+/// Checks that a request deletes at most one topic, however often brokers forward it to a controller.
 pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut Evidence) {
     for (name, count) in deletions {
         let wanted = evidence.deletions_wanted.get(&**name).copied().unwrap_or(0);
@@ -189,7 +188,7 @@ fn check_deleted(topic: Uuid, log: &Log, evidence: &mut Evidence) {
     }
 }
 
-/// Partitions that lack a replica or a leader, and brokers that take no part: why a cluster is not whole.
+/// Describes why a cluster is unhealthy: inactive brokers, and under-replicated or leaderless partitions.
 pub fn deficits(image: &ClusterImage, brokers: usize) -> Vec<String> {
     let active = image.brokers.values().filter(|it| !it.fenced && !it.in_controlled_shutdown);
     let active: BTreeSet<i32> = active.map(|it| it.id).collect();

@@ -1,4 +1,4 @@
-//! Compares what the replicas of a partition have on their disks: below the high watermark it is the same.
+//! Checks that the replicas of a partition have identical logs below the high watermark.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -54,7 +54,7 @@ pub fn check_replicas(
             directories.iter().map(|(id, directory)| (*id, read_batches(directory))).collect();
         let Some(start) = log.found.keys().next() else { continue };
         let first = match Policy::of(history, name).expires {
-            // Each replica deletes old segments at its own time.
+            // Each replica applies retention independently.
             true => {
                 let starts = replicas.iter().filter_map(|(_, it)| it.range(start..).next());
                 // A truncation can leave a replica without any batch.
@@ -98,7 +98,7 @@ pub fn check_replicas(
     }
 }
 
-/// Every in-sync replica of a compacted partition knows the last value of each key: any of them may lead next.
+/// Checks that every in-sync replica of a compacted partition has each key's latest value, as any may become leader.
 pub fn check_compacted(
     history: &History,
     cluster: &Cluster,
@@ -118,10 +118,10 @@ pub fn check_compacted(
         let mut values = Vec::new();
         for node in nodes.filter(|node| partition.isr.contains(&id_of(*node))) {
             let directory = cluster.replica(node, &current_name(partition));
-            // A damaged block is read by nobody, until it is noticed.
+            // Skip a replica with corruption that its broker has not detected yet.
             let Some(found) = read_records(&directory) else { continue };
             let reader = format!("the log of broker {} ends", id_of(node));
-            // A value from before a loss may have had a successor here.
+            // On this replica, a record that was later lost may have superseded an older value.
             let checked_from = match evidence.exposure.was_exposed((*topic, *index)) {
                 true => log.acknowledged.keys().next().copied().unwrap_or(i64::MAX),
                 false => 0,
@@ -129,8 +129,8 @@ pub fn check_compacted(
             check_keys(log, &found, &reader, trimmed_to.max(checked_from), evidence);
             values.push((id_of(node), values_of(&found)));
         }
-        // After a loss, a follower may have compacted away a value whose successor is gone. And each
-        // replica deletes the segments below the log start offset at its own time.
+        // After data loss, a follower may have compacted away a value whose successor is gone. Also, each replica
+        // deletes the segments below the log start offset independently.
         let is_comparable = !evidence.exposure.was_exposed((*topic, *index)) && trimmed_to == 0;
         let different = values.windows(2).find(|pair| pair[0].1 != pair[1].1);
         if let Some([(one, ours), (other, theirs)]) = different.filter(|_| is_comparable) {
@@ -158,7 +158,7 @@ pub(super) fn current_name(partition: &metadata::Partition) -> Partition {
     Partition { topic: partition.id.topic.to_string(), index: partition.id.partition }
 }
 
-/// None: something cannot be read.
+/// Returns `None` if any batch is corrupt.
 fn read_records(directory: &Path) -> Option<BTreeMap<i64, Record>> {
     let mut found = BTreeMap::new();
     for bytes in read_segments(directory) {

@@ -1,6 +1,6 @@
 //! What transactional producers did and polling consumers received, and the checks on it.
 //!
-//! The rules that need no knowledge of retention or compaction are those of `lab_history`.
+//! `lab_history` implements the checks that do not depend on retention or compaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,7 +18,8 @@ use crate::kernel::Time;
 /// Topic id and partition.
 pub type LogId = (Uuid, i32);
 
-/// The findings of `lab_history` that apply to a history without its plain sends and compacted records.
+/// The `lab_history` checks that stay valid although their input omits non-transactional writes and the records that
+/// compaction has removed.
 const LAB_FINDINGS: [&str; 6] = [
     "aborted_read",
     "precommitted_read",
@@ -30,7 +31,7 @@ const LAB_FINDINGS: [&str; 6] = [
 
 #[derive(Default)]
 pub struct Transactions {
-    /// The transactional id and the initialization of each producer instance.
+    /// The transactional id of each producer instance, and the time span of its InitProducerId.
     pub instances: Vec<(String, Range<Time>)>,
     pub all: Vec<Transaction>,
     pub reads: Vec<Read>,
@@ -43,7 +44,7 @@ pub struct Transactions {
     /// After a loss of metadata, one of `state_topics` was created again, or the offsets topic missed markers.
     /// Or an outdated replica led `__transaction_state`, so that the operator had to replace its log.
     pub state_lost: bool,
-    /// Topics that were missing from the metadata, and whose name another topic had meanwhile.
+    /// Topics whose name was reused while they were missing from the metadata.
     pub displaced_topics: BTreeSet<Uuid>,
 }
 
@@ -153,7 +154,8 @@ impl Transactions {
         writes.filter(move |(_, write)| write.log == log)
     }
 
-    /// A read contains every plain or committed record in its range that compaction may not have removed.
+    /// Checks that a read has every non-transactional or committed record in its range, unless compaction may remove
+    /// it.
     fn check_complete(&self, read: &Read, history: &History, evidence: &mut Evidence) {
         let log = &evidence.logs[&read.log];
         let compacts = Policy::of(history, &log.partition.topic).compacts;

@@ -14,7 +14,7 @@ pub enum Access {
 pub struct AccessChange {
     pub attempts: u32,
     access: Access,
-    /// It preceded every fault, including the backup, so any copy that a recovery can choose has it.
+    /// The change preceded every fault and the backup, so it survives a recovery from any copy.
     is_in_every_copy: bool,
 }
 

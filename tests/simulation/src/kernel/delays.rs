@@ -7,7 +7,7 @@ pub struct ConnectionDelay {
     pub count: u32,
     pub api_key: i16,
     pub responses: bool,
-    /// None: any.
+    /// The server that receives the request. `None` matches any.
     pub server: Option<NodeId>,
     pub ports: &'static [u16],
     pub until: Time,
@@ -21,7 +21,7 @@ pub(super) struct Request {
 }
 
 impl ConnectionDelay {
-    /// Returns when `request` or its response may arrive, if this delay applies to it. `earliest` is that time so far.
+    /// The delayed arrival time of `request` or its response, if it matches. `earliest` is the time without this delay.
     pub(super) fn hold(&mut self, request: &Request, earliest: Time) -> Option<Time> {
         let matches = self.api_key == request.api_key
             && self.server.is_none_or(|it| it == request.server)

@@ -1,11 +1,9 @@
 //! The simulated kernel: clock, randomness, TCP and disks for the processes of a simulated cluster.
 //!
-//! `system_calls` replaces the C library's functions with these. Nothing here blocks, and everything
-//! depends only on the seed and on the calls that processes make. So the same history always goes the same
-//! way, down to each packet.
+//! `system_calls` replaces the C library's functions with these. Nothing here blocks, and everything depends only on
+//! the seed and on the calls that processes make. A history is therefore deterministic, down to each packet.
 //!
-//! While `system_calls::kernel` runs this code, system calls go to the real kernel: it uses files as any
-//! other code does.
+//! Inside `system_calls::kernel`, system calls go to the real kernel, so this code can use files normally.
 
 mod delays;
 mod disk;
@@ -57,10 +55,10 @@ pub struct Kernel {
     pub disk: Disk,
     /// A hash of all events, equal for two identical executions.
     pub trace: u64,
-    /// Packets that arrived.
+    /// The number of packets delivered.
     pub delivered: u64,
     sockets: Sockets,
-    /// The eventfd by which a runtime is woken from outside.
+    /// The node whose runtime each eventfd wakes.
     alarms: BTreeMap<c_int, NodeId>,
     /// The clock reads since the running process was scheduled.
     clock_reads: u64,
@@ -128,7 +126,7 @@ impl Kernel {
         }
     }
 
-    /// Since the start of the history.
+    /// The time since the start of the simulation.
     pub fn elapsed(&self) -> Time {
         self.monotonic() - START
     }
@@ -154,7 +152,7 @@ impl Kernel {
         self.current = node;
     }
 
-    /// The history is over: removed files will not be needed any more.
+    /// Discards the files that were kept to undo removals. Called at the end of a history.
     pub fn forget_removed(&mut self) {
         self.disk.names.clear();
     }

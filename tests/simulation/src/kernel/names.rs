@@ -165,7 +165,7 @@ impl Names {
         }
     }
 
-    /// Moves a file to the attic, from which it can be restored.
+    /// Moves a removed file to a holding directory, from which a power failure can restore it.
     fn keep(&mut self, place: &DirectoryEntry) -> Result<InAttic, Errno> {
         self.counter += 1;
         let name = self.counter.to_string();
@@ -174,7 +174,7 @@ impl Names {
         Ok(kept)
     }
 
-    /// The attic is on the same file system as the nodes' directories, because a rename cannot cross file systems.
+    /// The holding directory for removed files. It must be on the nodes' file system for renames to work.
     fn attic(&mut self) -> &Path {
         self.attic.get_or_insert_with(|| {
             let path = crate::scratch::path_for_removed_files();

@@ -12,9 +12,9 @@ const LOOPBACK: Time = 20_000;
 pub struct Network {
     /// The minimum and maximum one-way latency.
     pub latency: (Time, Time),
-    /// How many of 1,000 packets get lost. TCP sends them again, so they come 200 to 800 ms later.
+    /// Packet loss per 1,000 packets. TCP retransmits lost packets, so they arrive 200 to 800 ms late.
     pub losses: u64,
-    /// (from, to): nothing passes in this direction.
+    /// One-way network partitions, as (from, to).
     pub cuts: BTreeSet<(NodeId, NodeId)>,
     /// The node that a new connection reaches instead of the intended one, by (from, to).
     pub redirects: BTreeMap<(NodeId, NodeId), NodeId>,
@@ -23,7 +23,7 @@ pub struct Network {
     shows_packets: bool,
     /// Packets held back until a network partition heals.
     held: VecDeque<Packet>,
-    /// By time, then in the order in which they were sent.
+    /// Packets in flight, ordered by arrival time and then by send order.
     under_way: BTreeMap<(Time, u64), Packet>,
 }
 

@@ -3,8 +3,8 @@
 //! A process runs until its runtime calls `epoll_wait` with nothing to do; that is one turn. The timeout of that call
 //! sets its wake-up time. When no process can run, time jumps to the next timeout or packet arrival.
 //!
-//! A runtime is woken from outside by a write to its eventfd, its alarm: that makes the process ready.
-//! Without it, a wake-up from one node to another would be lost: they may share a store in memory.
+//! A write to a runtime's eventfd (its alarm) makes the process runnable. Otherwise, wake-ups between nodes that share
+//! an in-memory store would be lost.
 
 use std::task::Waker;
 
@@ -18,7 +18,7 @@ impl Kernel {
         self.nodes[node].alive && self.nodes[node].busy_until > self.now
     }
 
-    /// The process that runs next; `None`: all wait.
+    /// The process that runs next, or `None` if all are blocked.
     pub fn next_turn(&mut self) -> Option<NodeId> {
         let count = (0..self.nodes.len()).filter(|node| self.is_ready(*node)).count() as u64;
         let turn = if count > 1 { self.random.below(count) } else { 0 };
@@ -30,7 +30,7 @@ impl Kernel {
         node.alive && node.runnable && !node.frozen && node.busy_until <= self.now
     }
 
-    /// Lets time pass until something happens. False: that would be after `end`.
+    /// Advances time to the next event. Stops at `end` and returns false if the event is later.
     pub fn advance(&mut self, end: Time) -> bool {
         let awake = self.nodes.iter().filter(|it| it.alive && !it.frozen);
         let alarm = awake.filter_map(|it| it.wake_at).min();
@@ -64,7 +64,7 @@ impl Kernel {
         self.nodes[self.current].idle = false;
     }
 
-    /// The eventfd that wakes the current node's runtime.
+    /// Registers the eventfd that wakes the current node's runtime.
     pub fn watch_alarm(&mut self, descriptor: c_int) {
         self.alarms.insert(descriptor, self.current);
     }

@@ -31,7 +31,7 @@ struct Socket {
     remote: SocketAddrV4,
     remote_node: NodeId,
     peer: Option<SocketId>,
-    /// Of a listener: the connections that wait to be accepted.
+    /// The connections that wait to be accepted, if this is a listener.
     backlog: Option<VecDeque<SocketId>>,
     /// The token under which it is registered with epoll.
     token: Option<u64>,
@@ -39,13 +39,13 @@ struct Socket {
     ended: bool,
     error: Option<Errno>,
     connected: bool,
-    /// Sent, and not read by the peer.
+    /// The number of sent bytes that the peer has not read.
     unread: usize,
     wants_room: bool,
     closed_for_writing: bool,
     /// The arrival time of its last packet, which later packets must not overtake.
     last_arrival: Time,
-    /// Of the last request that it sent, if it is a Kafka client.
+    /// The API key of the last request sent, if this is a Kafka client's socket.
     api_key: Option<i16>,
 }
 

@@ -1,4 +1,4 @@
-//! Faults of single log directories, and power cuts at a chosen change to a disk.
+//! Faults of single log directories, and power cuts at a chosen disk operation.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use super::{Errno, Kernel, NodeId, Time};
 pub const WORKING_DIRECTORY: &str = "/proc/self/cwd";
 const AMPLE: DiskSpace = DiskSpace { total_bytes: 1 << 40, free_bytes: 1 << 39 };
 
-/// What is wrong with the disk of one directory.
+/// The disk faults of one log directory.
 #[derive(Default)]
 pub struct Volume {
-    /// The most that its files may take together. Removing files makes space.
+    /// The capacity in bytes. Deleting files frees space.
     pub size: Option<u64>,
-    /// Whether it has ever had a size or has failed.
+    /// Whether it has ever had a capacity limit or has failed.
     pub was_limited: bool,
     /// Every change fails with EIO.
     pub has_failed: bool,
@@ -24,11 +24,11 @@ pub struct Volume {
     pub full_since: Option<Time>,
 }
 
-/// Work of a broker that consists of several changes to its disk.
+/// A broker task that consists of several disk operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
     Roll,
-    /// Also the rewrite of a segment for a repair.
+    /// Includes rewriting a segment to repair it.
     Compaction,
     Move,
 }
@@ -38,7 +38,7 @@ pub enum Activity {
 pub struct PowerCutTrigger {
     /// None once the activity has started.
     pub activity: Option<Activity>,
-    /// How many more changes then reach the disk.
+    /// How many disk operations succeed after the activity starts.
     pub changes: u32,
 }
 
@@ -87,7 +87,7 @@ impl Kernel {
         self.disk.triggers[node] = trigger;
     }
 
-    /// The running process has created a file or directory with this name.
+    /// Starts the trigger's countdown if the name of a new file or directory shows that its activity has begun.
     pub(super) fn created(&mut self, name: &str) {
         let activity = match name {
             _ if name.ends_with(".log") && name != "00000000000000000000.log" => Activity::Roll,
@@ -100,8 +100,8 @@ impl Kernel {
         }
     }
 
-    /// The running process is about to change its disk. Fails if the power is gone. The process then
-    /// reaches neither disk nor network for the rest of its turn, which is its last.
+    /// Called before each disk modification. Fails once the power is cut. The process then has no disk or network
+    /// access until it yields and is killed.
     pub fn check_power(&mut self) -> Result<(), Errno> {
         let trigger = &mut self.disk.triggers[self.current];
         if let Some(PowerCutTrigger { activity: None, changes }) = trigger {

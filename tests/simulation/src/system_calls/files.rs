@@ -20,7 +20,7 @@ pub(super) fn on_disk<T>(
     judged.flatten()
 }
 
-/// The program's descriptor, for the time of one system call.
+/// Borrows the caller's descriptor for one system call.
 fn borrow<'a>(descriptor: c_int) -> Result<BorrowedFd<'a>, Errno> {
     // SAFETY: the caller keeps the descriptor open during the call, and negative values are rejected.
     if descriptor < 0 {

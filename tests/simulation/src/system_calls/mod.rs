@@ -15,7 +15,8 @@ use libc::{c_void, ssize_t};
 
 use crate::kernel::{Errno, Kernel};
 
-/// Makes the real system call. Use only calls that every architecture has: arm64 lacks the legacy ones, such as `mkdir`.
+/// Makes the real system call. Use only calls that every architecture has: arm64 lacks the legacy ones, such as
+/// `mkdir`.
 macro_rules! real {
     ($number:ident, $($argument:expr),*) => {{
         // SAFETY: the arguments are the caller's own, and the kernel checks them.
@@ -59,7 +60,7 @@ pub fn kernel<T>(work: impl FnOnce(&mut Kernel) -> T) -> Option<T> {
     Some(work(unsafe { &mut *kernel }))
 }
 
-/// What a C function returns: a value, or -1 and `errno`.
+/// Converts a result to the C convention: a value, or -1 and `errno`.
 fn answer(result: Result<usize, Errno>) -> ssize_t {
     match result {
         Ok(value) => value as ssize_t,
@@ -71,7 +72,7 @@ fn answer(result: Result<usize, Errno>) -> ssize_t {
     }
 }
 
-/// The bytes that a program passes.
+/// The caller's buffer as a slice.
 ///
 /// # Safety
 /// `length` bytes at `from` can be read for as long as the system call lasts.

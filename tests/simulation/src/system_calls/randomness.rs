@@ -23,7 +23,7 @@ unsafe extern "C" fn getrandom(to: *mut c_void, length: size_t, _flags: c_uint) 
         for at in (0..length).step_by(8) {
             let drawn = random.next().to_le_bytes();
             let count = drawn.len().min(length - at);
-            // SAFETY: the caller has room for `length` bytes.
+            // SAFETY: the caller passes a buffer of `length` bytes.
             unsafe { to.cast::<u8>().add(at).copy_from_nonoverlapping(drawn.as_ptr(), count) };
         }
     };

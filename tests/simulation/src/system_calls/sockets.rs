@@ -221,7 +221,7 @@ unsafe extern "C" fn recv(
 ) -> ssize_t {
     let received = ours(descriptor, |kernel| {
         let to = to.cast::<MaybeUninit<u8>>();
-        // SAFETY: the caller has room for `length` bytes.
+        // SAFETY: the caller passes a buffer of `length` bytes.
         kernel.receive(descriptor, unsafe { std::slice::from_raw_parts_mut(to, length) })
     });
     received.unwrap_or_else(|| {
@@ -236,7 +236,7 @@ unsafe extern "C" fn writev(descriptor: c_int, from: *const iovec, count: c_int)
     let sent = ours(descriptor, |kernel| {
         // SAFETY: the caller passes `count` slices.
         let slices = unsafe { std::slice::from_raw_parts(from, count as usize) };
-        // SAFETY: the caller passes the bytes of each.
+        // SAFETY: each slice points to `iov_len` readable bytes.
         let slices = slices.iter().map(|it| unsafe { bytes(it.iov_base, it.iov_len) });
         kernel.send(descriptor, &slices.collect::<Vec<_>>().concat())
     });

@@ -1,4 +1,4 @@
-//! epoll: a runtime that waits here ends the turn of its process.
+//! epoll. A process that blocks here yields to the scheduler.
 
 use libc::{c_int, epoll_event};
 
@@ -19,7 +19,7 @@ unsafe extern "C" fn epoll_wait(
         Some(Ok(events)) => {
             for (at, (token, flags)) in events.iter().enumerate() {
                 let event = epoll_event { events: *flags, u64: *token };
-                // SAFETY: the caller has room for `max` events, and there are no more.
+                // SAFETY: the caller's buffer holds `max` events, and `wait` returns at most that many.
                 unsafe { to.add(at).write(event) };
             }
             events.len() as c_int
@@ -34,8 +34,7 @@ unsafe extern "C" fn epoll_wait(
     }
 }
 
-/// Sockets are watched by the simulated kernel. So is the eventfd of a runtime, which others write to
-/// in order to wake it.
+/// Registers sockets, and the eventfd that wakes a runtime, with the simulated kernel.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_ctl(
     epoll: c_int,
@@ -51,7 +50,7 @@ unsafe extern "C" fn epoll_ctl(
             return None;
         }
         let wanted = operation != libc::EPOLL_CTL_DEL;
-        // SAFETY: the caller passes an event, except to delete.
+        // SAFETY: the caller passes an event for every operation except `EPOLL_CTL_DEL`.
         let token = wanted.then(|| unsafe { (*event).u64 });
         Some(kernel.watch(descriptor, token).map(|()| 0))
     });

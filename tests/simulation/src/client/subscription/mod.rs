@@ -1,6 +1,6 @@
 //! A group member that owns partitions, with the classic protocol or that of KIP-848.
 //!
-//! It stays beyond its time until every partition has an owner, so each member checks that the group settles.
+//! A member stays past `stay_ms` until every partition has an owner, which verifies that the rebalance completes.
 
 mod classic;
 mod consumer;
@@ -27,7 +27,7 @@ struct Subscriber<'a> {
     client: &'a mut Client,
     config: &'a Member,
     id: Str,
-    /// The member epoch or generation. 0: it has to join.
+    /// The member epoch or generation, or 0 if the member has to join.
     epoch: i32,
     owned: BTreeSet<LogId>,
     /// The coordinator must not evict it before this time.
@@ -206,7 +206,7 @@ impl Subscriber<'_> {
         );
     }
 
-    /// Gives up all partitions, to join again.
+    /// Revokes all partitions before rejoining.
     fn reset(&mut self) {
         self.own(BTreeSet::new(), 0);
         (self.epoch, self.session_end) = (0, 0);

@@ -33,7 +33,7 @@ impl Producer<'_> {
         let is_known = self.client.evidence.borrow().transactions.producer_ids.get(&id)
             == Some(&self.config.id);
         if !is_known {
-            // The coordinator has stored a duplicate id for good, so a retry cannot help.
+            // The coordinator has persisted the duplicate id, so a retry cannot help.
             self.client
                 .check_producer_id(id)
                 .map_err(|_| Failure::Refused(ErrorCode::InvalidProducerIdMapping))?;
@@ -105,7 +105,7 @@ impl Producer<'_> {
         self.session = Session { instance: self.session.instance, id, epoch, ..Session::default() };
     }
 
-    /// After any error the coordinator is looked up again.
+    /// Sends a request to the transaction coordinator, which is looked up again after any error.
     async fn call<R: Request>(
         &mut self,
         request: &R,

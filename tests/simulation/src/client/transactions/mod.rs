@@ -107,7 +107,7 @@ impl Producer<'_> {
                 self.tell(format!("failed: {failure}"));
                 self.check_failure(failure, started);
                 if is_fenced(failure) {
-                    // Otherwise twins would only ever fence each other.
+                    // Back off, or two producers with the same transactional id would keep fencing each other.
                     self.pause().await;
                 }
                 self.recover().await?;
@@ -116,7 +116,8 @@ impl Producer<'_> {
                 && self.has_lost_request
                 && left > 0
             {
-                // Offset commits have no sequence numbers: only a new epoch keeps a late one out of the next transaction.
+                // Offset commits have no sequence numbers: only a new epoch keeps a late one out of the next
+                // transaction.
                 self.restart().await?;
             }
         }
@@ -230,7 +231,8 @@ impl Producer<'_> {
         }
     }
 
-    /// A producer is fenced only by a twin, a timeout, an expiration or a late request of its own.
+    /// A producer may be fenced only by another with its transactional id, a timeout, an expiration or its own delayed
+    /// request.
     fn check_failure(&self, failure: &Failure, started: Time) {
         let history = &self.client.history;
         let twins = history

@@ -54,7 +54,7 @@ impl Client {
         }
     }
 
-    /// Notes which internal topic holds the state that a coordinator has just served.
+    /// Records the id of the internal topic whose state a coordinator has just served.
     pub(super) fn depends_on(&self, topic: &'static str) {
         let id = self.topic_id(topic).unwrap_or_default();
         if !id.is_nil() || self.evidence.borrow().metadata_lost {
