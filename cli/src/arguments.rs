@@ -236,7 +236,7 @@ impl Common {
         Ok(LocalCluster::new(&self.data_folder(), binaries)?.with_credentials(self.credentials()))
     }
 
-    /// The local cluster of commands that stop or break servers.
+    /// The local cluster, for commands that stop servers or inject faults.
     pub(crate) fn cluster_to_change(&self) -> Result<LocalCluster> {
         self.expect_local()?;
         self.cluster()
@@ -260,7 +260,7 @@ impl Common {
         choose_data(self.data.as_deref(), std::env::var_os("JANUS_DATA"))
     }
 
-    /// The local cluster, if there is one and the command is about it.
+    /// The local cluster, if it exists and the command targets it.
     pub(crate) fn local(&self) -> Result<Option<LocalCluster>> {
         let cluster = self.cluster()?;
         let is_meant = !self.names_bootstrap() && cluster.state_if_any()?.is_some();
@@ -402,7 +402,7 @@ impl Common {
         ))
     }
 
-    /// Asks a person before something is deleted on a cluster that was not named, or whose context says `ask`.
+    /// Prompts before a deletion if no cluster was specified, or if the context has `ask` set.
     pub(crate) fn agree_to_delete(&self, what: &str, yes: bool) -> Result<()> {
         let (where_, needs_a_person) = match self.choose()? {
             Chosen::Context(context) if context.ask => (context.bootstrap, true),

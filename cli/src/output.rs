@@ -77,7 +77,7 @@ impl Output {
         }
     }
 
-    /// Prints a JSON document: indented for people, on one line for pipes.
+    /// Prints a JSON document: indented for a terminal, on one line for pipes.
     fn json<T: Serialize>(&self, document: &T) -> io::Result<()> {
         let text = match self.is_terminal {
             true => escape_json(&serde_json::to_string_pretty(document)?),
@@ -123,7 +123,7 @@ impl Output {
         }
     }
 
-    /// A note about something that is probably a mistake.
+    /// Prints a warning to stderr, unless `--quiet` is given.
     pub(crate) fn warn(&self, text: impl AsRef<str>) {
         self.note(format!("warning: {}", escape(text.as_ref())));
     }
@@ -214,7 +214,7 @@ pub(crate) fn print_stderr(text: &str) {
     let _ = writeln!(io::stderr(), "{}", escape_lines(text));
 }
 
-/// Writes to stdout. A reader that has gone away (`| head`) is no error: the program just ends.
+/// Writes to stdout. On a broken pipe (`| head`), the program exits without reporting an error.
 pub(crate) fn print(text: &str) -> io::Result<()> {
     print_exact(&escape_lines(text))
 }

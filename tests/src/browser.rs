@@ -11,11 +11,11 @@ use tempfile::TempDir;
 
 use crate::{Background, Program, eventually};
 
-/// For one command. A page that hangs fails its test.
+/// The timeout of one WebDriver command, so that a hung page fails its test.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Chromium's engine without its user interface, which takes a sixth of the CPU time to start.
 const BROWSER: &str = "/usr/bin/chromium-headless-shell";
-/// It is left alone with the page: nothing is fetched, synchronised or asked elsewhere.
+/// Disables background activity, so that the browser loads only the page under test.
 const FLAGS: [&str; 7] = [
     "--headless",
     "--disable-gpu",
@@ -26,7 +26,7 @@ const FLAGS: [&str; 7] = [
     "--disable-sync",
 ];
 
-/// A browser with one page. It ends when it is dropped.
+/// A browser with one page. It exits on drop.
 #[derive(Debug)]
 pub struct Browser {
     /// `HOST:PORT` of the driver.
@@ -37,7 +37,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser of its own and goes to an address.
+    /// Starts a new browser and navigates to `url`.
     pub fn open(url: &str) -> Self {
         assert!(Path::new(BROWSER).exists(), "{BROWSER} is missing; run `make tools-test`");
         let profile = tempfile::tempdir().unwrap();
@@ -60,7 +60,7 @@ impl Browser {
         browser
     }
 
-    /// Goes to another address.
+    /// Navigates to `url`.
     pub fn go(&self, url: &str) {
         self.command("POST", "/url", &json!({ "url": url }));
     }
@@ -71,7 +71,7 @@ impl Browser {
         self.command("POST", "/execute/sync", &script)
     }
 
-    /// Asks the page until an expression is true, or anything but nothing; its value.
+    /// Polls an expression until it is neither null nor false, and returns its value.
     pub fn wait_for(&self, what: &str, expression: &str) -> Value {
         let is_there = |value: &Value| !matches!(value, Value::Null | Value::Bool(false));
         eventually(what, || Some(self.evaluate(expression)).filter(is_there))
@@ -87,7 +87,7 @@ impl Browser {
         self.command("POST", &format!("/element/{element}/click"), &json!({}));
     }
 
-    /// The whole page as a PNG, as people see it on a screen of this width, with light or dark colours.
+    /// A full-page PNG screenshot at this viewport width, in the light or dark theme.
     pub fn picture(&self, width: u32, is_dark: bool) -> Vec<u8> {
         let scheme = json!({ "name": "prefers-color-scheme", "value": if is_dark { "dark" } else { "light" } });
         self.devtools("Emulation.setEmulatedMedia", json!({ "features": [scheme] }));
@@ -115,7 +115,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Ends the browser itself; the driver alone would leave it behind.
+        // Close the browser first. Killing only the driver would leave it running.
         if !std::thread::panicking() {
             self.command("DELETE", "", &json!({}));
         } else if let Ok(mut stream) = TcpStream::connect(&self.address) {
@@ -135,7 +135,7 @@ fn webdriver(address: &str, method: &str, path: &str, body: &Value) -> Value {
     answer["value"].clone()
 }
 
-/// One exchange; the status and the body. `headers` may replace `Host`.
+/// Sends an HTTP request and returns the status and body. `headers` may override `Host`.
 pub fn http(
     address: &str,
     method: &str,
@@ -159,7 +159,7 @@ pub fn http(
     )
     .unwrap();
     let mut answer = Vec::new();
-    // The other side may keep the connection although it was asked to close it.
+    // The server may keep the connection open despite `Connection: close`.
     let body_at = loop {
         let mut piece = [0; 16 << 10];
         let read = stream.read(&mut piece).unwrap();

@@ -1,4 +1,4 @@
-//! The clients of other people: kcat, the tools of Apache Kafka, Python.
+//! Third-party clients: kcat, Apache Kafka's tools, and Python clients.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use crate::Program;
 
-/// The classes behind the scripts in the `bin` folder of Apache Kafka.
+/// The classes behind the scripts in the `bin` directory of Apache Kafka.
 const TOOLS: [(&str, &str); 19] = [
     ("kafka-broker-api-versions", "org.apache.kafka.tools.BrokerApiVersionsCommand"),
     ("kafka-cluster", "org.apache.kafka.tools.ClusterTool"),
@@ -80,10 +80,10 @@ impl JavaClient {
 fn java(directory: Option<&Path>) -> Program {
     let libs = path_of("KAFKA_CLIENTS_LIBS", "kafka-4.3.0/libs");
     assert!(libs.is_dir(), "no jars of Apache Kafka in {}; run `make tools-test`", libs.display());
-    // Made by `make tools-test`. Java goes on without it, and is not to talk about that in between.
+    // The class data archive from `make tools-test`. It is optional, and the JVM must not log that it is missing.
     let classes = libs.with_file_name("classes.jsa");
     Program::new("java")
-        // A tool runs for a second: compiling it well would take longer than it runs.
+        // A tool runs for about a second, too short for optimizing JIT compilation to pay off.
         .words("-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -Xshare:auto")
         .words(QUICK_JVM)
         .argument(format!("-XX:SharedArchiveFile={}", classes.display()))
@@ -95,11 +95,11 @@ fn java(directory: Option<&Path>) -> Program {
 pub fn python(script: &str, words: &str) -> Program {
     let python = path_of("JANUS_PYTHON", "python/bin/python");
     assert!(python.is_file(), "no Python in {}; run `make tools-test`", python.display());
-    // Without -u what a script says would come only at its end; -B leaves no files in the clone.
+    // -u disables output buffering; -B keeps bytecode files out of the repository.
     Program::new(python).words("-u -B").argument(Path::new("python").join(script)).words(words)
 }
 
-/// The path in a variable of the environment, else the one where `make tools-test` puts it.
+/// The path in an environment variable, or else the location that `make tools-test` installs to.
 fn path_of(variable: &str, default: &str) -> PathBuf {
     match std::env::var_os(variable) {
         Some(path) => path.into(),

@@ -13,26 +13,26 @@ use tempfile::TempDir;
 
 use crate::{Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, python, report};
 
-/// Tests have all members of a group at once: nobody waits for more.
+/// Tests start all members of a group at once, so the initial rebalance needs no delay.
 const QUICK: [&str; 1] = ["group.initial.rebalance.delay.ms=0"];
 
-/// So long that a slow machine fences no broker and deposes no controller. A killed server is detected without them.
+/// Long enough that a slow machine causes no fencing or election. A killed server is detected without these timeouts.
 const LONG_TIMEOUTS: [&str; 3] = [
     "broker.session.timeout.ms=18000",
     "zookeeper.session.timeout.ms=18000",
     "controller.quorum.election.timeout.ms=3000",
 ];
 
-/// Among the settings of a test that waits for a session or an election to time out: the timeouts of `janus up`.
+/// A pseudo-setting that keeps the timeouts of `janus up`, for tests that wait for a session or election timeout.
 pub const SHORT_TIMEOUTS: &str = "short timeouts";
 
-/// Among the settings of a test that breaks the ensemble: three ZooKeeper servers instead of one.
+/// A setting for tests that inject ZooKeeper faults: three servers instead of one.
 pub const FULL_ENSEMBLE: &str = "--zookeepers 3";
 
-/// How the controllers coordinate.
+/// The metadata mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// A quorum of their own.
+    /// A raft quorum of the controllers.
     Raft,
     /// A ZooKeeper ensemble: one server, unless the test asks for [`FULL_ENSEMBLE`].
     ZooKeeper,
@@ -56,7 +56,6 @@ impl fmt::Display for Mode {
 /// failed and `JANUS_TEST_KEEP` is set.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Its mode.
     pub mode: Mode,
     /// `HOST:PORT,...` of its brokers.
     pub bootstrap: String,
@@ -64,7 +63,7 @@ pub struct Cluster {
     expected_errors: RefCell<Vec<&'static str>>,
 }
 
-/// Runs a test on a cluster of its own in every mode, then looks at what the servers logged.
+/// Runs a test on a new cluster in each mode, then checks the server logs.
 ///
 /// `settings` are `key=value` for every server that knows the key, or flags of `janus up`.
 pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
@@ -73,14 +72,14 @@ pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     }
 }
 
-/// For a slow test without faults, of what brokers do alone: in raft mode, and in both modes under `make soak`.
+/// For slow broker-only tests without faults. Runs in raft mode, and in both modes under `make soak`.
 pub fn with_any_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_wanted).take(crate::sized(1, 2)) {
         with_cluster_in(mode, settings, &test);
     }
 }
 
-/// The same in one mode, for a test that is about it.
+/// Like [`with_cluster`], in one mode.
 pub fn with_cluster_in(mode: Mode, settings: &[&str], test: impl FnOnce(&Cluster)) {
     judge(Instant::now(), Cluster::start(mode, settings), test);
 }
@@ -107,7 +106,7 @@ fn judge(begin: Instant, cluster: Cluster, test: impl FnOnce(&Cluster)) {
         logs::check(&cluster.logs(), &cluster.expected_errors.borrow());
     }));
     if let Err(failure) = outcome {
-        // Again after the servers' logs, for readers who see only the end of the output.
+        // Repeat the failure after the server logs, so that it is at the end of the output.
         let message = failure.downcast_ref::<String>().map(String::as_str);
         let message = message.or(failure.downcast_ref::<&str>().copied()).unwrap_or_default();
         eprintln!("--- the failure\n{message}");
@@ -117,7 +116,7 @@ fn judge(begin: Instant, cluster: Cluster, test: impl FnOnce(&Cluster)) {
     report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
 }
 
-/// `JANUS_TEST_MODE` picks one mode, for those who look for something.
+/// `JANUS_TEST_MODE` restricts tests to one mode, for debugging.
 pub(crate) fn is_wanted(mode: &Mode) -> bool {
     std::env::var("JANUS_TEST_MODE").is_ok_and(|wanted| wanted == mode.to_string())
         || std::env::var_os("JANUS_TEST_MODE").is_none()
@@ -133,7 +132,7 @@ fn next_port() -> u16 {
 }
 
 impl Cluster {
-    /// Starts one without the help of [`with_cluster`], for a test of one mode.
+    /// Starts a cluster directly, without [`with_cluster`], for a test of one mode.
     pub fn start(mode: Mode, settings: &[&str]) -> Self {
         Self::start_release(&binaries(), mode, settings)
     }
@@ -158,8 +157,8 @@ impl Cluster {
             .up(release, &format!("--port {} --mode {mode} {ensemble}{settings}", next_port()))
     }
 
-    /// Starts what an earlier version left in `tests/fixtures`. It has ports of its own, and stands for
-    /// its folder as `@DATA@`.
+    /// Starts an earlier version's cluster from `tests/fixtures`. The fixture has its own ports, and `@DATA@` is the
+    /// placeholder for its directory.
     fn unpack(mode: Mode, version: &str) -> Self {
         let cluster = Self::in_folder(mode);
         let data = cluster.data();
@@ -177,7 +176,7 @@ impl Cluster {
                 if let Ok(text) = std::fs::read_to_string(&path) {
                     let mut text = text.replace("@DATA@", &data.display().to_string());
                     if name == "server.properties" {
-                        // The records are older than brokers keep them.
+                        // The fixture's records are older than the default retention.
                         text += "\nlog.retention.ms=-1\n";
                         for setting in LONG_TIMEOUTS {
                             // Turn the old value into a comment: a duplicate key is an error.
@@ -204,22 +203,21 @@ impl Cluster {
         self
     }
 
-    /// An error that this test provokes: a log line that contains the text does not fail it.
+    /// Allows errors that contain this text in the server logs.
     pub fn expect_error(&self, text: &'static str) {
         self.expected_errors.borrow_mut().push(text);
     }
 
-    /// A folder for files of the test, beside the cluster's data.
+    /// A scratch directory for the test.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The folder of the cluster itself.
+    /// The cluster's data directory.
     pub fn data(&self) -> PathBuf {
         self.folder().join("data")
     }
 
-    /// Where a broker keeps its logs.
     pub fn log_dir(&self, broker: i64) -> PathBuf {
         self.data().join(format!("broker-{broker}")).join("data")
     }
@@ -234,7 +232,7 @@ impl Cluster {
         janus_of(release, "--data").argument(self.data()).words(words)
     }
 
-    /// `janus WORDS -o json`, which must succeed; the document.
+    /// Runs `janus WORDS -o json`, which must succeed, and parses its output.
     pub fn json(&self, words: &str) -> Value {
         let text = self.janus(words).words("-o json").success();
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("janus {words}: {error}: {text}"))
@@ -289,7 +287,7 @@ impl Cluster {
         parsed
     }
 
-    /// Asks for the status until it is as wanted.
+    /// Polls the status until it satisfies `wanted`.
     pub fn wait_for_status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         eventually(what, || Some(self.status()).filter(|status| wanted(status)))
     }
@@ -305,7 +303,7 @@ impl Cluster {
         })
     }
 
-    /// Kills what a target names with SIGKILL; the id of the first server that was killed.
+    /// Sends SIGKILL to the target's servers, and returns the ID of the first.
     pub fn kill(&self, target: &str) -> i64 {
         let killed = self.json(&format!("kill {target}"));
         killed["servers"][0]["id"].as_i64().unwrap()
@@ -314,7 +312,7 @@ impl Cluster {
     /// The leader of a partition, once there is one.
     pub fn leader(&self, topic: &str, partition: usize) -> i64 {
         eventually("a leader", || {
-            // The broker that answers may not have heard of a new topic yet.
+            // A new topic may not have propagated to the responding broker yet.
             let described = self.janus(&format!("topics describe {topic} -o json")).run();
             let described: Value = serde_json::from_str(&described.stdout).ok()?;
             described[0]["partitions"][partition]["leader"].as_i64()
@@ -332,7 +330,7 @@ impl Cluster {
         Program::new(binaries().join("janus-broker")).argument(properties)
     }
 
-    /// The log of every server under the server's name.
+    /// The name and log of each server.
     pub fn logs(&self) -> Vec<(String, String)> {
         let Ok(folders) = std::fs::read_dir(self.data()) else { return Vec::new() };
         let mut logs: Vec<(String, String)> = folders
@@ -371,7 +369,7 @@ impl Drop for Cluster {
     }
 }
 
-/// The folder of the binaries under test.
+/// The directory of the binaries under test.
 pub fn binaries() -> PathBuf {
     let folder = std::env::var_os("JANUS_BIN_DIR");
     folder
@@ -379,7 +377,7 @@ pub fn binaries() -> PathBuf {
         .into()
 }
 
-/// `janus WORDS`, untouched by the environment of whoever runs the tests.
+/// `janus WORDS`, isolated from the caller's environment.
 pub fn janus(words: &str) -> Program {
     janus_of(&binaries(), words)
 }

@@ -6,13 +6,12 @@
 //!             kcat, Kafka's tools, Python, janus: Program ──> Finished or Background
 //! ```
 //!
-//! The binaries under test are those in `JANUS_BIN_DIR`. A test fails when it says so, and also when
-//! a server panicked or logged an error that the test does not expect. A test that fails shows the
-//! end of every server's log.
+//! The binaries under test are in `JANUS_BIN_DIR`. A test also fails if a server panics or logs an unexpected error. A
+//! failed test prints the tail of every server's log.
 //!
-//! Read `cluster`, then `program`, then `clients`. `browser` is a Chromium for pages. `znodes` is what stands in
-//! ZooKeeper, of Janus and of Apache Kafka. `machines` is a cluster on three machines, each in a
-//! network of its own. Nothing here knows how the servers work inside.
+//! Read `cluster`, then `program`, then `clients`. `browser` drives Chromium. `znodes` compares the ZooKeeper trees of
+//! Janus and Apache Kafka. `machines` runs a cluster in three network namespaces. The harness treats the servers as
+//! black boxes.
 
 mod browser;
 mod clients;

@@ -1,16 +1,15 @@
-//! What servers logged: panics and errors fail a test, and so does a server that repeats itself.
+//! Checks server logs for panics, errors and excessive repetition.
 
 use std::collections::BTreeMap;
 
 /// Lines of every server's log that a failed test shows.
 const TAIL_LINES: usize = 25;
 
-/// A server that logs the same words more often than this goes round in circles.
+/// A server that logs the same message more often than this is assumed to be stuck in a loop.
 const SAME_WORDS_MAX: usize = 1000;
 
-/// Panics when a server panicked, logged an error that is not expected, or logged the same again and
-/// again. `logs` are names of servers and what each of them logged; a line that contains an expected
-/// text is none of these errors.
+/// Panics if a server panicked, logged an error, or repeated a message too often. `logs` has each server's name and
+/// log. A line that contains an `expected` text does not count as an error.
 pub(crate) fn check(logs: &[(String, String)], expected: &[&str]) {
     for (server, log) in logs {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();

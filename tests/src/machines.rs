@@ -1,4 +1,4 @@
-//! Three machines on one: each has a network of its own and a file system of its own.
+//! Simulates three machines on one host, each with its own network namespace and file system.
 //!
 //! ```text
 //!  unshare: namespaces of mounts, network and processes, which end with the test, whatever happens
@@ -31,25 +31,25 @@ use serde_json::Value;
 use crate::cluster::{Mode, binaries, is_wanted, janus};
 use crate::{Program, eventually, logs, report};
 
-/// Names the folder of a test that runs in its namespaces.
+/// The environment variable that passes the test's directory to the process inside the namespaces.
 const INSIDE: &str = "JANUS_TEST_INSIDE";
 
-/// Where the machines' file systems are, in the folder of the test. Logs stand beside it.
+/// The subdirectory of the test's directory that holds the machines' file systems. Logs are kept outside it.
 const MEMORY: &str = "machines";
 
-/// The file that says that there is such a test.
+/// A marker file that proves that the inner process found and started the test.
 const STARTED: &str = "started";
 
 /// The machines that a cluster begins with.
 const MACHINES: [usize; 3] = [1, 2, 3];
 
-/// One that joins later.
+/// A machine that joins later.
 pub const FOURTH_MACHINE: usize = 4;
 
-/// A network for documentation (RFC 5737): nobody is there.
+/// A range reserved for documentation (RFC 5737), so no real host uses it.
 const NETWORK: &str = "192.0.2";
 
-/// Where a machine gets its directory of the deployment.
+/// Where a machine's deployment files are copied to.
 const COPIED: &str = "/srv/janus";
 
 /// Records its arguments for [`Machines::administer`], because the machines have no systemd.
@@ -65,8 +65,8 @@ shift 2
 exec chroot "$root" "$@"
 "#;
 
-/// Runs a test on three machines in every mode, each time as the first process of namespaces of its
-/// own, which only root may make. `name` is the test's path in its binary.
+/// Runs a test on three machines in each mode, as PID 1 of new namespaces. Requires root. `name` is the test's path in
+/// its binary.
 pub fn with_machines(name: &str, test: impl FnOnce(&Machines)) {
     run_in_modes(name, &Mode::ALL, Setup::Deployed, test);
 }
@@ -111,8 +111,7 @@ fn run_in_modes(name: &str, modes: &[Mode], setup: Setup, test: impl FnOnce(&Mac
     modes.iter().copied().filter(is_wanted).for_each(|mode| run_inside(name, mode));
 }
 
-/// The inner process dies with the thread that waits for it here, and everything with the inner one:
-/// servers, networks and mounts.
+/// The inner process is killed when this thread exits, which also removes its servers, networks and mounts.
 fn run_inside(name: &str, mode: Mode) {
     let mut folder = tempfile::tempdir().unwrap();
     let status = Command::new("setpriv")
@@ -135,7 +134,6 @@ fn run_inside(name: &str, mode: Mode) {
 /// Three machines with a server of every role on each.
 #[derive(Debug)]
 pub struct Machines {
-    /// How the controllers coordinate.
     pub mode: Mode,
     /// `HOST:PORT,...` of the brokers.
     pub bootstrap: Bootstrap,
@@ -283,10 +281,10 @@ impl Machines {
         }
     }
 
-    /// The bridge that every machine is plugged into, and names for all.
+    /// Creates the bridge that connects the machines, and their host names.
     fn lay_the_network(&self) {
         let root = self.folder.join(MEMORY);
-        // `ip netns` keeps its names there, and nobody else shall see them.
+        // `ip netns` stores its names under `/run`. Keep them private to this test.
         run("mount -t tmpfs tmpfs /run");
         fs::create_dir(&root).unwrap();
         run(&format!("mount -t tmpfs tmpfs {}", root.display()));
@@ -302,8 +300,7 @@ impl Machines {
         run("ip link set bridge up");
     }
 
-    /// A network, and a file system that begins as this one and goes its own way, with the binaries
-    /// installed.
+    /// Creates a machine's network namespace and an overlay of the host's file system, and installs the binaries.
     fn build(&self, number: usize) {
         let netns = netns(number);
         run(&format!("ip netns add {netns}"));
@@ -328,7 +325,7 @@ impl Machines {
 
         for binary in ["janus", "janus-broker", "janus-controller"] {
             let place = root.join("usr/local/bin").join(binary);
-            // What stands there on this machine may be a link to elsewhere.
+            // The host may have a symlink at this path.
             let _ = fs::remove_file(&place);
             File::create(&place).unwrap();
             let binary = binaries().join(binary);
@@ -341,7 +338,7 @@ impl Machines {
         run(&format!("ln -sf /bin/true {}/usr/local/bin/sleep", root.display()));
     }
 
-    /// Types the commands below `<!-- test: NAME -->` in the how-to.
+    /// Runs the commands below `<!-- test: NAME -->` in the deployment guide.
     pub fn follow(&self, number: usize, name: &str) {
         let path = repository().join("docs/operations/deployment.md");
         let text = fs::read_to_string(&path).unwrap();
@@ -378,7 +375,7 @@ impl Machines {
         }
     }
 
-    /// Starts a unit: its line, as its user, with what it says going to a file.
+    /// Runs a unit's `ExecStart` as the unit's user, with its output redirected to a file.
     pub fn start_unit(&self, number: usize, unit: &str) {
         let file = self.root(number).join(format!("etc/systemd/system/{unit}.service"));
         let text = fs::read_to_string(&file).unwrap();
@@ -427,27 +424,26 @@ impl Machines {
         self.servers.borrow_mut().insert((number, unit.to_owned()), child);
     }
 
-    /// Stops a unit as its service manager would, and waits for its end.
+    /// Stops a unit with SIGTERM, as systemd would, and waits for it to exit.
     pub fn stop_unit(&self, number: usize, unit: &str) {
         let key = (number, unit.to_owned());
         let mut child = self.servers.borrow_mut().remove(&key).unwrap();
-        // `ip`, `chroot` and `setpriv` have become the server. It was not waited for yet, so its pid
-        // is still its own.
+        // `ip`, `chroot` and `setpriv` exec the server. It has not been reaped, so its pid cannot have been reused.
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         eventually("the unit stops", || child.try_wait().unwrap());
     }
 
-    /// Pulls a machine's cable.
+    /// Partitions a machine from the network.
     pub fn cut_off(&self, number: usize) {
         run(&format!("ip link set port-{number} down"));
     }
 
-    /// Plugs it in again.
+    /// Heals a machine's network partition.
     pub fn reconnect(&self, number: usize) {
         run(&format!("ip link set port-{number} up"));
     }
 
-    /// `janus WORDS` on a machine apart, told about the whole cluster.
+    /// `janus WORDS` from outside the machines, with the cluster's bootstrap servers and secret.
     pub fn janus(&self, words: &str) -> Program {
         let mut program = janus(&format!("--bootstrap {} --secret-file", self.bootstrap))
             .argument(self.deployment().join("secret"));
@@ -459,9 +455,9 @@ impl Machines {
         program.words(words)
     }
 
-    /// `janus status -o json`, if it can be told.
+    /// The output of `janus status -o json`, if there is any.
     pub fn status(&self) -> Option<Value> {
-        // The exit status tells whether clients are served, not whether there is an answer.
+        // Ignore the exit status, which reflects the cluster's health.
         serde_json::from_str(&self.janus("status -o json").run().stdout).ok()
     }
 
@@ -471,14 +467,14 @@ impl Machines {
         eventually("a server of the ensemble leads", || MACHINES.into_iter().find(leads))
     }
 
-    /// Waits until every ZooKeeper server has its part in the ensemble again. Where the next one is stopped before,
-    /// an ensemble of Debian 12's version may lose what it has committed (ZOOKEEPER-4785).
+    /// Waits until every ZooKeeper server has rejoined the quorum. If the next one is stopped earlier, Debian 12's
+    /// ZooKeeper may lose committed transactions (ZOOKEEPER-4785).
     pub fn wait_for_the_ensemble(&self) {
         let takes_part = |number: usize| describe_zookeeper(number).contains("Mode: ");
         eventually("the ensemble is whole", || MACHINES.into_iter().all(takes_part).then_some(()));
     }
 
-    /// Asks for the status until it is as wanted.
+    /// Polls the status until it satisfies `wanted`.
     pub fn wait_for_status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         eventually(what, || self.status().filter(|status| wanted(status)))
     }
@@ -495,12 +491,12 @@ impl Machines {
         })
     }
 
-    /// A folder for files of the test.
+    /// A scratch directory for the test.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The root folder of a machine.
+    /// The root directory of a machine.
     pub fn root(&self, number: usize) -> PathBuf {
         self.folder.join(MEMORY).join(netns(number)).join("root")
     }
@@ -555,11 +551,11 @@ fn run(line: &str) {
     Program::new(program).words(words).success();
 }
 
-/// What a ZooKeeper server says of itself; nothing while it is down.
+/// A ZooKeeper server's response to `srvr`. Empty while it is down.
 fn describe_zookeeper(number: usize) -> String {
     let mut answer = String::new();
     if let Ok(mut stream) = TcpStream::connect((address(number), 2181)) {
-        // One that ends in the middle of its answer has no part.
+        // Ignore errors: a server that exits mid-response is not in the quorum.
         let _ = stream.write_all(b"srvr").and_then(|()| stream.read_to_string(&mut answer));
     }
     answer

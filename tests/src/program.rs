@@ -1,4 +1,4 @@
-//! Programs that are run to their end within a limit, or beside the test.
+//! Runs child processes, to completion with a timeout or in the background.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncWriteExt;
 
-/// How long a program may take unless a test says otherwise. Machines that are busy are slow.
+/// The default timeout, long enough for a busy machine.
 const LIMIT_DEFAULT: Duration = Duration::from_secs(120);
 
 /// Polling backs off up to this interval: most polls start a process.
@@ -19,7 +19,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// The first interval between two polls of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A program that is to be run.
+/// A builder for a child process.
 #[derive(Debug)]
 pub struct Program {
     command: Command,
@@ -29,20 +29,18 @@ pub struct Program {
     limit: Duration,
 }
 
-/// A program that has ended, and what it said.
+/// The exit status and output of a process.
 #[derive(Debug)]
 pub struct Finished {
-    /// What was run.
+    /// The command line.
     pub line: String,
-    /// How it ended.
     pub status: ExitStatus,
     /// Everything on stdout, unless that went to a file.
     pub stdout: String,
-    /// Everything on stderr.
     pub stderr: String,
 }
 
-/// A program that runs beside the test. It is killed when it is dropped.
+/// A background process. It is killed on drop.
 #[derive(Debug)]
 pub struct Background {
     line: String,
@@ -64,7 +62,7 @@ impl Program {
         }
     }
 
-    /// Adds arguments that stand in one line, separated by white space.
+    /// Adds whitespace-separated arguments.
     pub fn words(mut self, line: &str) -> Self {
         self.command.args(line.split_whitespace());
         self
@@ -85,7 +83,7 @@ impl Program {
         self
     }
 
-    /// What it reads from stdin; nothing otherwise.
+    /// Sets stdin, which is empty by default.
     pub fn input(mut self, input: impl Into<Vec<u8>>) -> Self {
         self.input = input.into();
         self
@@ -103,13 +101,13 @@ impl Program {
         self
     }
 
-    /// How long it may take.
+    /// Sets the timeout.
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// The whole command line, for people.
+    /// The command line, for messages.
     fn line(&self) -> String {
         let words = std::iter::once(self.command.get_program()).chain(self.command.get_args());
         words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
@@ -125,7 +123,7 @@ impl Program {
         }
     }
 
-    /// Runs it to its end, whatever that is; panics when it takes too long.
+    /// Runs the program to completion, with any exit status. Panics on a timeout.
     pub fn run(mut self) -> Finished {
         self.open_files();
         let line = self.line();
@@ -138,7 +136,7 @@ impl Program {
             let stdin = child.stdin.take();
             let write = async {
                 if let Some(mut stdin) = stdin {
-                    // It may end without having read everything.
+                    // The process may exit without reading all input.
                     let _ = stdin.write_all(&self.input).await;
                 }
             };
@@ -153,12 +151,12 @@ impl Program {
         Finished { line, status: output.status, stdout, stderr }
     }
 
-    /// Runs it to its end, which must be exit status 0; its stdout.
+    /// Runs the program, asserts that it succeeds, and returns its stdout.
     pub fn success(self) -> String {
         self.run().success().stdout
     }
 
-    /// Starts it beside the test. Lines of stdout and stderr come as they are written.
+    /// Starts the program in the background, and streams the lines of its stdout and stderr.
     pub fn start(mut self) -> Background {
         self.open_files();
         let line = self.line();
@@ -188,13 +186,13 @@ impl Program {
 }
 
 impl Finished {
-    /// Itself, when the exit status was 0.
+    /// Asserts exit status 0.
     pub fn success(self) -> Self {
         assert!(self.status.success(), "{self}");
         self
     }
 
-    /// Its stderr, when the exit status was this one.
+    /// Asserts this exit status and returns stderr.
     pub fn failure(self, status: i32) -> String {
         assert_eq!(self.status.code(), Some(status), "{self}");
         self.stderr
@@ -208,7 +206,7 @@ impl std::fmt::Display for Finished {
 }
 
 impl Background {
-    /// Waits for the next line that is as wanted and returns it.
+    /// Waits for the next line that satisfies `wanted`, and returns it.
     pub fn wait_for(&mut self, what: &str, wanted: impl Fn(&str) -> bool) -> String {
         let deadline = Instant::now() + LIMIT_DEFAULT;
         loop {
@@ -226,43 +224,42 @@ impl Background {
         }
     }
 
-    /// Writes to its stdin. Returns once the program has taken it, or a pipe's worth less.
+    /// Writes to stdin. Blocks until the program has read all but at most one pipe buffer.
     pub fn write(&mut self, bytes: &[u8]) {
         let stdin = self.stdin.as_mut().expect("stdin is open until finish");
         stdin.write_all(bytes).unwrap_or_else(|error| panic!("{}: {error}", self.line));
     }
 
-    /// Every line so far that a wait went past.
+    /// The output lines consumed so far.
     pub fn said(&self) -> String {
         self.seen.join("\n")
     }
 
-    /// Asks it to end (SIGINT, as Ctrl-C does).
+    /// Sends SIGINT, as Ctrl-C does.
     pub fn interrupt(&self) {
         self.signal(Signal::INT);
     }
 
-    /// Asks it to end (SIGTERM).
+    /// Sends SIGTERM.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// Its process.
     pub fn pid(&self) -> u64 {
         self.child.id().into()
     }
 
-    /// Ends it at once (SIGKILL).
+    /// Sends SIGKILL.
     pub fn kill(&self) {
         self.signal(Signal::KILL);
     }
 
     fn signal(&self, signal: Signal) {
-        // The child was not waited for yet, so its pid is still its own.
+        // The child has not been reaped, so its pid cannot have been reused.
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Closes its stdin and waits for its end; every line that it wrote.
+    /// Closes stdin, waits for the exit, and returns the status and all output lines.
     pub fn finish(mut self) -> (ExitStatus, Vec<String>) {
         drop(self.stdin.take());
         let deadline = Instant::now() + LIMIT_DEFAULT;
@@ -281,13 +278,13 @@ impl Background {
 
 impl Drop for Background {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Looks until there is an answer, and returns it; panics when there is none in time.
+/// Polls `look` until it returns a value. Panics on a timeout.
 pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + LIMIT_DEFAULT;
     let mut interval = POLL_INTERVAL;
@@ -306,8 +303,8 @@ pub fn sized(quick: usize, soak: usize) -> usize {
     if std::env::var_os("JANUS_SOAK").is_some() { soak } else { quick }
 }
 
-/// Tells people something although the test passes: the test runner captures `print!`, not this.
+/// Prints a message even if the test passes, bypassing the test runner's capture of `print!`.
 pub fn report(text: impl AsRef<str>) {
-    // Nobody is left to tell when stderr is closed.
+    // A closed stderr leaves nowhere to report the failure.
     let _ = writeln!(std::io::stderr(), "{}", text.as_ref());
 }

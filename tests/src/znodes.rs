@@ -1,7 +1,7 @@
-//! What stands in a ZooKeeper ensemble, and how two of them differ in shape.
+//! Reads the znode tree of a ZooKeeper ensemble, and compares the shapes of two trees.
 //!
-//! The shape of a tree is its paths, who keeps them (a session: ephemeral; or nobody: persistent),
-//! the members of their JSON and the kinds of values. Values themselves are not compared.
+//! A tree's shape consists of its paths, whether each znode is ephemeral or persistent, and the names and types of its
+//! JSON fields. Values are not compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 use zookeeper_client::{Client, Error};
 
-/// Where ZooKeeper keeps its own; it is the same under everybody.
+/// ZooKeeper's internal subtree, which does not depend on the application.
 const OWN: &str = "/zookeeper";
 
 /// Digits that ZooKeeper appends to the name of a sequential znode.
@@ -24,52 +24,49 @@ pub struct Ensemble {
     runtime: Runtime,
 }
 
-/// One znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Znode {
-    /// Its value.
     pub data: Vec<u8>,
-    /// Whether it goes with a session.
     pub ephemeral: bool,
 }
 
-/// Everything that stands in an ensemble, by path.
+/// All znodes of an ensemble, by path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tree(pub BTreeMap<String, Znode>);
 
-/// Something that is not the same in two trees.
+/// A difference between the shapes of two trees.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Difference {
-    /// Of the znode. The number of a sequential one reads `<sequence>`.
+    /// The znode's path, with a sequence number replaced by `<sequence>`.
     pub path: String,
-    /// The member of its JSON: `.isr`, or `.isr[]` for the elements. Empty: all of the znode.
+    /// The JSON field: `.isr`, or `.isr[]` for its elements. Empty for the whole znode.
     pub member: String,
-    /// What is not the same about it.
+    /// A description of the difference.
     pub what: String,
 }
 
-/// A place in a tree: the path of a znode, and the names that lead into its JSON.
+/// A znode's path, and the path of a field within its JSON.
 type JsonPath = (String, Vec<String>);
 
-/// The name of all elements of an array.
+/// The path component that matches all elements of an array.
 const ELEMENTS: &str = "[]";
 
-/// The kinds of everything in a tree.
+/// The types found at each path of a tree.
 type Shape = BTreeMap<JsonPath, BTreeSet<String>>;
 
 impl Ensemble {
-    /// Connects to `HOST:PORT,...`, with or without a chroot behind it.
+    /// Connects to `HOST:PORT,...[/CHROOT]`.
     pub fn connect(connect: &str) -> Self {
         let runtime = Runtime::new().unwrap();
         let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
-        // As long as the ensemble allows: a tree may be looked at while everybody is busy.
+        // Use the longest session timeout that the ensemble allows, because the machine may be busy.
         let connector = Client::connector().with_session_timeout(Duration::from_secs(60));
         let client = runtime.block_on(connector.connect(servers)).unwrap();
         let client = if chroot.is_empty() { client } else { client.chroot(chroot).unwrap() };
         Self { client, runtime }
     }
 
-    /// Reads everything. What comes or goes meanwhile may be in it or not.
+    /// Reads all znodes. Those created or deleted concurrently may or may not be included.
     pub fn tree(&self) -> Tree {
         self.runtime.block_on(async {
             let mut tree = Tree::default();
@@ -129,7 +126,7 @@ impl Tree {
     }
 }
 
-/// Adds the kinds of everything inside a JSON value.
+/// Adds the types of all values nested in a JSON value.
 fn add_members((path, names): &JsonPath, value: &Value, shape: &mut Shape) {
     let inner: Vec<(&str, &Value)> = match value {
         Value::Object(object) => object.iter().map(|(name, it)| (name.as_str(), it)).collect(),
@@ -156,7 +153,7 @@ fn kind_of(value: &Value) -> &'static str {
     }
 }
 
-/// Sequential znodes of one parent are one kind of thing, however many there are.
+/// Masks the sequence number, so that sequential siblings count as one znode.
 fn without_sequence(path: &str) -> String {
     match path.len().checked_sub(SEQUENCE_DIGITS).and_then(|at| path.split_at_checked(at)) {
         Some((prefix, digits))
@@ -168,8 +165,8 @@ fn without_sequence(path: &str) -> String {
     }
 }
 
-/// How the shapes of two trees differ; each has a name. What only one of them has is reported once,
-/// at its top. Elements of an array that is empty in the other tree may be of any kind.
+/// Compares the shapes of two named trees. A subtree that only one has is reported once, at its root. An empty array
+/// matches elements of any type.
 pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTreeSet<Difference> {
     let (a, b) = (a.shape(), b.shape());
     let only = |name: &str, has: &Shape, lacks: &Shape| -> Vec<Difference> {
@@ -189,7 +186,7 @@ pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTree
     found
 }
 
-/// Whether the place right above one is there, so that the place itself could be.
+/// Whether `shape` has this path's parent, so that the path's absence is reported. False for array elements.
 fn is_expected((path, names): &JsonPath, shape: &Shape) -> bool {
     match (names.split_last(), path.rsplit_once('/')) {
         (Some((name, above)), _) => {
@@ -208,7 +205,7 @@ fn difference((path, names): &JsonPath, what: String) -> Difference {
     Difference { path: path.clone(), member: member.collect(), what }
 }
 
-/// `PATH MEMBER | WHAT`, as a list of differences has it.
+/// `PATH MEMBER | WHAT`, as in the list of known differences.
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let space = if self.member.is_empty() { "" } else { " " };
@@ -228,7 +225,7 @@ pub struct Known {
 }
 
 impl Known {
-    /// Reads a list. Empty lines and those that begin with `#` say nothing.
+    /// Parses a list, skipping empty lines and `#` comments.
     pub fn list(text: &str) -> Vec<Self> {
         let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         lines.map(Self::parse).collect()
@@ -245,7 +242,7 @@ impl Known {
         Self { pattern, member, what, line }
     }
 
-    /// Whether this is the difference, or one of those, that the line speaks of.
+    /// Whether this entry matches the difference.
     pub fn covers(&self, difference: &Difference) -> bool {
         let mut names = difference.path.split('/');
         let path =

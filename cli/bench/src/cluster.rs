@@ -11,7 +11,6 @@ use tempfile::TempDir;
 pub struct Server {
     /// The server's role. ZooKeeper's usage is reported separately.
     pub role: Role,
-    /// Which process it is.
     pub pid: i32,
 }
 
@@ -32,10 +31,10 @@ pub trait Cluster: Send {
         None
     }
 
-    /// Makes a new, empty cluster. Nothing runs yet.
+    /// Creates an empty cluster without starting it.
     async fn prepare(&mut self) -> Result<()>;
 
-    /// Starts every process and does not wait until they serve.
+    /// Starts every process without waiting for readiness.
     async fn launch(&mut self) -> Result<()>;
 
     /// `HOST:PORT,...` of its brokers. Known once it was launched.
@@ -44,7 +43,7 @@ pub trait Cluster: Send {
     /// Every process that belongs to it.
     fn servers(&self) -> Result<Vec<Server>>;
 
-    /// SIGSTOP to all.
+    /// Sends SIGSTOP to all servers.
     async fn pause(&mut self) -> Result<()>;
 
     /// Sends SIGCONT to all servers. They may need a while to re-establish their sessions.

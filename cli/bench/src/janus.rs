@@ -28,7 +28,7 @@ pub struct Janus {
     settings: Vec<(String, String)>,
     security: Option<SecurityFiles>,
     cluster: LocalCluster,
-    /// Keeps the ports of the running cluster from other `janus` processes.
+    /// Reserves the cluster's ports against other `janus` processes.
     started: Option<Started>,
     _folder: TempDir,
 }
@@ -46,7 +46,7 @@ impl Janus {
         Ok(Self { mode, settings, cluster, started: None, security: None, _folder: folder })
     }
 
-    /// The same cluster with TLS, SCRAM and an authorizer, if there are files for that.
+    /// Enables TLS, SCRAM and an authorizer if `security` is set.
     pub fn secured(self, security: Option<SecurityFiles>) -> Result<Self> {
         let cluster = self.cluster.with_credentials(administrator(security.as_ref())?);
         Ok(Self { security, cluster, ..self })
@@ -90,7 +90,7 @@ impl Cluster for Janus {
     }
 
     async fn prepare(&mut self) -> Result<()> {
-        // Formatting is a part of the start, and of what is measured.
+        // Formatting is left to the launch, so that it counts towards the startup time.
         self.stop().await
     }
 

@@ -20,7 +20,7 @@ pub struct Kafka {
 }
 
 impl Kafka {
-    /// Finds its jars.
+    /// Locates the jars of the Kafka release.
     pub fn new(options: KafkaOptions) -> Result<Self> {
         let version = options.version()?;
         Ok(Self { options, version, folder: temporary_folder()?, cluster: None })

@@ -49,9 +49,9 @@ pub(crate) struct Usage {
     /// Brokers and controllers.
     pub servers_s: f64,
     pub zookeeper_s: f64,
-    /// This process: the load.
+    /// This process, which generates the load.
     pub client_s: f64,
-    /// Everything else on the machine: it should be next to nothing.
+    /// All other processes. It should be close to zero.
     pub others_s: f64,
 }
 
@@ -77,7 +77,7 @@ impl Meter {
         Ok(Self { servers, begin: Instant::now(), first })
     }
 
-    /// What was used since the start.
+    /// The usage since the meter started.
     pub(crate) fn read(&self) -> Result<Usage> {
         let wall_s = self.begin.elapsed().as_secs_f64();
         let (first, now) = (self.first, Reading::now(&self.servers)?);

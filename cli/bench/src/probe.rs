@@ -21,10 +21,9 @@ use crate::load::{self, Batching, Load, Pace, Reader};
 use crate::machine::{Meter, Usage, cpu_of_life_s};
 use crate::scenario::Compression;
 
-/// Replicas of every topic.
 const REPLICATION_FACTOR: i32 = 3;
 
-/// Topic settings of every load; what is not here is the cluster's default.
+/// The topic config overrides that all loads share.
 pub(crate) const TOPIC_SETTINGS: [(&str, &str); 2] = [
     ("min.insync.replicas", "2"),
     // Delete files promptly, so that the deletion does not overlap a later measurement.
@@ -50,16 +49,16 @@ const SERVING_TIMEOUT: Duration = Duration::from_secs(180);
 const GOOD_LOOKS: u32 = 8;
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a cluster is left alone after a load.
+/// The idle time after a load.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 type Admin = AdminClient<DefaultClientContext>;
 
-/// What becomes of a topic after its load.
+/// Whether a topic is deleted after its load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Afterwards {
     Delete,
-    /// The next measurement must find a file system from which nothing was deleted.
+    /// For when deleting files would distort the next measurement.
     Keep,
 }
 
@@ -79,7 +78,7 @@ impl Drop for CancelOnDrop {
 }
 
 impl Topic {
-    /// Creates it and waits until every partition has a leader.
+    /// Creates the topic and waits until every partition has a leader.
     pub(crate) async fn create(
         bootstrap: &Bootstrap,
         name: &str,
@@ -200,10 +199,10 @@ pub(crate) fn one_record(partitions: i32) -> Load {
     }
 }
 
-/// What it took to start a cluster.
+/// The cost of starting a cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ColdStart {
-    /// To the first record of a new topic that all replicas have acknowledged.
+    /// The time until all replicas have acknowledged the first record of a new topic.
     pub wall_s: f64,
     /// CPU of brokers and controllers until then.
     pub servers_s: f64,

@@ -7,7 +7,7 @@ use crate::calibration::Calibration;
 use crate::machine::Machine;
 use crate::scenario::{Better, Marks, Metric, Scenario};
 
-/// The document of one run.
+/// The results of one run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// Whether the medians meet their targets.
@@ -20,13 +20,12 @@ pub struct Report {
     pub date: String,
     /// The commit of the source tree, or `None` outside a git checkout.
     pub commit: Option<String>,
-    /// Where it was run.
     pub machine: Machine,
     /// Whether this was a smoke test of the harness, too short for meaningful results.
     pub quick: bool,
     /// The number of rounds per cluster.
     pub turns: u32,
-    /// How long each cluster was warmed.
+    /// The warm-up time of each cluster.
     pub warm_up_s: Vec<u64>,
     /// Before the run and after it.
     pub calibration: Vec<Calibration>,
@@ -44,9 +43,9 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// All do.
+    /// All targets are met.
     Pass,
-    /// One does not, or a measurement failed.
+    /// A target was missed, or a measurement failed.
     Fail,
     /// No targets applied.
     None,
@@ -71,7 +70,7 @@ pub struct Row {
     pub ratio: Option<f64>,
     /// The minimum and maximum ratio.
     pub spread: Option<(f64, f64)>,
-    /// The least ratio that passes.
+    /// The target: the minimum ratio that passes.
     pub mark: Option<f64>,
     /// The worst absolute value of Janus that passes, in a row without a target ratio.
     pub limit: Option<f64>,
@@ -88,7 +87,6 @@ pub struct Failure {
     pub scenario: String,
     /// The round, starting at 1.
     pub turn: u32,
-    /// What happened.
     pub reason: String,
 }
 

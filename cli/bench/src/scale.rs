@@ -15,7 +15,7 @@ use crate::cluster::{Server, temporary_folder};
 use crate::machine::{Machine, Meter, memory_mb};
 
 const TOPICS: i32 = 100;
-/// One less than there are brokers: when one dies, most partitions keep a leader, and some need another one.
+/// One less than the broker count, so that a broker failure moves the leadership of only some partitions.
 const REPLICATION_FACTOR: i16 = 2;
 /// The broker that is killed.
 const KILLED: ServerId = ServerId { role: Role::Broker, id: 2 };
@@ -36,15 +36,16 @@ pub(crate) struct Scale {
     created_s: f64,
     /// The idle memory of all servers, including ZooKeeper.
     memory_mb: f64,
-    /// The ensemble's part of it. `None` in raft mode.
+    /// ZooKeeper's share of `memory_mb`. `None` in raft mode.
     zookeeper_memory_mb: Option<f64>,
     /// The idle CPU usage of all servers, including ZooKeeper, in percent of one core.
     idle_cpu_percent: f64,
-    /// The ensemble's part of it. `None` in raft mode.
+    /// ZooKeeper's share of `idle_cpu_percent`. `None` in raft mode.
     zookeeper_idle_cpu_percent: Option<f64>,
-    /// From the death of the active controller to the first topic that was created after it.
+    /// The time from killing the active controller until a topic is created.
     controller_failover_s: f64,
-    /// From the death of a broker until the others know a living leader for every partition: the median of [`KILLS`].
+    /// The time from killing a broker until the others report a live leader for every partition. The median of
+    /// [`KILLS`] runs.
     new_leaders_s: f64,
     /// From the start of that broker until every ISR is full: the median of [`KILLS`].
     full_isrs_s: f64,
@@ -52,7 +53,7 @@ pub(crate) struct Scale {
     freezes_ms: [i64; 2],
 }
 
-/// A table of [`Scale`], for people.
+/// The [`Scale`] results as a table.
 #[derive(Clone, Debug, Serialize)]
 pub struct ScaleReport {
     machine: Machine,
@@ -196,11 +197,10 @@ fn servers(cluster: &LocalCluster) -> Result<Vec<Server>> {
     Ok(running.collect())
 }
 
-/// Asks every living broker until all partitions are as `wanted`, and returns how many seconds after `since` they were.
+/// Polls every live broker until all partitions satisfy `wanted`. Returns the seconds elapsed since `since`.
 ///
-/// Metadata requests for all partitions, repeated until everything is right, would cost the brokers more than the change
-/// that is measured. Changes reach brokers in the order of topics. So only the last topic is asked for repeatedly, and
-/// all topics once after that. The time of that last look does not count.
+/// Polling the metadata of all partitions would cost the brokers more than the change being measured. Changes reach
+/// brokers in topic order, so only the last topic is polled. A final check of all topics is not timed.
 async fn until(
     cluster: &LocalCluster,
     since: Instant,
@@ -236,8 +236,8 @@ async fn until(
     }
 }
 
-/// Asks one broker for the metadata of some topics. Returns the last topic with a partition that is not as `wanted`, or
-/// the last of all if the broker does not answer; `None` if every partition is as wanted.
+/// Fetches the metadata of `topics` from one broker. Returns the last topic with a partition that fails `wanted`, if
+/// any, or the last of all topics if the broker does not respond.
 async fn wrong_topic(
     endpoint: &str,
     topics: &[String],

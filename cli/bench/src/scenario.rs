@@ -7,7 +7,7 @@ use serde::Serialize;
 /// How a producer compresses its batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     Plain,
     /// LZ4.
     Lz4,
@@ -51,7 +51,7 @@ pub enum Scenario {
     AfterBulkLoad,
     /// A new cluster in which a broker hangs.
     Hang,
-    /// Two new clusters, one with ten times as much of something.
+    /// Two new clusters that differ tenfold in one dimension.
     Growth(Dimension),
     /// A producer that commits every 100 ms, next to an idempotent one.
     TransactionThroughput,
@@ -271,12 +271,12 @@ impl Metric {
         Self { times_better: Some(times), ..self }
     }
 
-    /// It must not depend on the mode.
+    /// Marks a metric that must be the same in both modes.
     pub(crate) fn data_plane(self) -> Self {
         Self { data_plane: true, ..self }
     }
 
-    /// The figure itself has a target, instead of its ratio.
+    /// Sets an absolute target instead of a target ratio.
     pub(crate) fn no_worse_than(self, limit: f64) -> Self {
         Self { limit: Some(limit), ..self }
     }
@@ -285,7 +285,7 @@ impl Metric {
         self.limit.filter(|_| marks == Marks::Kafka)
     }
 
-    /// The least ratio that passes.
+    /// The minimum ratio that passes.
     pub(crate) fn mark(&self, marks: Marks) -> Option<f64> {
         match marks {
             Marks::Kafka => self.times_better,

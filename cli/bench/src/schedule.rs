@@ -41,7 +41,6 @@ const OTHERS_CORES_MAX: f64 = 0.2;
 /// The configuration of a run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What is measured.
     pub scenarios: Vec<Scenario>,
     /// The number of rounds per scenario and cluster.
     pub turns: u32,

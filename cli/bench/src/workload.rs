@@ -16,7 +16,7 @@ pub(crate) const QUIET_S: u64 = 25;
 
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How much work a measurement is.
+/// The record counts and durations of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {
     pub throughput_records: u64,
@@ -103,7 +103,7 @@ impl Sizes {
     }
 }
 
-/// Figures, and how many cores the rest of the machine used meanwhile.
+/// The measured values, and the cores that other processes used meanwhile.
 #[derive(Debug)]
 pub(crate) struct Measured {
     pub values: Values,

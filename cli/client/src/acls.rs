@@ -47,7 +47,7 @@ impl Client {
         Ok(acls)
     }
 
-    /// Creates the denials first, in case a later request fails.
+    /// Creates DENY ACLs first, in case a later request fails.
     pub async fn create_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
         for acls in ordered(acls, Permission::Deny).chunks(ACLS_PER_REQUEST) {
             let request = CreateAclsRequest { creations: acls.to_vec() };
@@ -61,7 +61,7 @@ impl Client {
         Ok(())
     }
 
-    /// Deletes exactly these ACLs, the denials last.
+    /// Deletes exactly these ACLs, DENY ACLs last.
     pub async fn delete_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
         let filter = |acl: AclCreation| DeleteAclsFilter {
             resource_type_filter: acl.resource_type,

@@ -34,7 +34,7 @@ impl Resource {
         Self { kind: 4, name: id.to_string(), broker: Some(id) }
     }
 
-    /// The default of all brokers.
+    /// The cluster-wide default broker config.
     pub fn broker_default() -> Self {
         Self { kind: 4, name: String::new(), broker: None }
     }

@@ -51,7 +51,7 @@ pub enum ClientError {
 
 type Result<T> = std::result::Result<T, ClientError>;
 
-/// A connection to a broker. After an error it is of no use any more.
+/// A connection to a broker. It must not be reused after an error.
 #[derive(Debug)]
 pub struct Connection {
     address: String,
@@ -247,7 +247,7 @@ impl Connection {
         self.decode::<R>(frame, version)
     }
 
-    /// KIP-511: a broker that does not know our version of ApiVersions answers in version 0.
+    /// KIP-511: a broker that does not know our version of ApiVersions responds with version 0.
     async fn negotiate(&mut self) -> Result<ApiVersionsResponse> {
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_ID.into(),
@@ -263,7 +263,7 @@ impl Connection {
         self.decode::<ApiVersionsRequest>(frame, 0)
     }
 
-    /// One request out, one frame in.
+    /// Sends a request and reads its response frame.
     async fn exchange<R: Request>(&mut self, request: &R, version: i16) -> Result<Bytes> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame =

@@ -17,7 +17,7 @@ const SIZES_BACKOFF: Duration = Duration::from_millis(500);
 /// The brokers that are still catching up, by partition.
 pub type Behind = BTreeMap<PartitionName, Vec<i32>>;
 
-/// A wait for replicas.
+/// Tracks the progress of replicas that are catching up.
 #[derive(Debug)]
 pub struct Copies {
     wait: Wait,
@@ -27,7 +27,6 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// Begins to wait.
     pub fn new(wait_policy: &WaitPolicy) -> Self {
         Self { wait: wait_policy.wait(), fewest: usize::MAX, bytes: 0, measured_at: Instant::now() }
     }

@@ -145,7 +145,7 @@ impl Credentials {
             let pem = connector.pem();
             let algorithm = if pem.verify_hostname { "https" } else { "none" };
             settings.push(("ssl.endpoint.identification.algorithm", algorithm.into()));
-            // A statically linked OpenSSL does not know where this system keeps its authorities.
+            // A statically linked OpenSSL does not know where this system keeps its CA certificates.
             let authorities = Some(connector.authorities()).filter(|it| !it.is_empty());
             settings.extend(authorities.map(|it| ("ssl.ca.pem", it)));
             if let Some((chain, key)) = pem.identity {

@@ -10,7 +10,6 @@ use kafka::messages::{DescribeQuorumRequest, MetadataResponse};
 use crate::words::plural;
 use crate::{Client, LONG_WAIT, Resource};
 
-/// The topic in which groups keep their offsets.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The metadata topic, which a DescribeQuorum request must name.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -146,7 +145,7 @@ impl Client {
                 let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
                 partitions.map(|it| it.leader_id).next().is_none_or(|id| id >= 0)
             }
-            // A denial says nothing about the controllers.
+            // An authorization failure does not mean that no controller is active.
             Ok(Ok(response)) => response.error_code == ErrorCode::ClusterAuthorizationFailed.code(),
             Err(_) => false,
             // The broker may not support DescribeQuorum, so assume that a controller is active.
@@ -178,7 +177,7 @@ fn without_leader(topic: &str, partition: &MetadataResponsePartition) -> String 
     )
 }
 
-/// The partition of the offsets' topic that keeps a group: Java's `hashCode` of its name, as in Kafka.
+/// The group's `__consumer_offsets` partition, from Java's `hashCode` of the group ID, as in Kafka.
 fn partition_of(group: &str, partitions: i32) -> i32 {
     let hash = group
         .encode_utf16()

@@ -17,7 +17,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The log directories of one broker, together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Disks {
-    /// Bytes of every replica.
+    /// The size of each replica, in bytes.
     pub replicas: BTreeMap<PartitionName, u64>,
     /// Free and total bytes of the directory with the least free space. `None` if not reported.
     pub space: Option<(u64, u64)>,
@@ -65,7 +65,7 @@ impl Client {
         self.disks_of(&all).await
     }
 
-    /// The same for some brokers.
+    /// Like [`Self::disks_by_broker`], for the given brokers.
     pub(crate) async fn disks_of(&self, brokers: &[i32]) -> BTreeMap<i32, Disks> {
         let requests: Vec<_> = brokers.iter().map(|id| self.probe(*id, EVERYTHING)).collect();
         let responses = futures::future::join_all(requests).await.into_iter().flatten();

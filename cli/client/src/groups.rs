@@ -20,33 +20,31 @@ use crate::{Client, EARLIEST, LATEST, Offsets, PartitionName, Position, RETRY_IN
 /// A group, its members and its offsets.
 #[derive(Clone, Debug, Serialize)]
 pub struct Group {
-    /// Its name.
+    /// The group ID.
     pub group: String,
-    /// As the coordinator calls it, such as `Stable`.
+    /// The group state, such as `Stable`.
     pub state: String,
     /// `classic` or `consumer`.
     #[serde(rename = "type")]
     pub group_type: &'static str,
-    /// How partitions are assigned.
+    /// The partition assignor.
     pub protocol: String,
     /// The broker that coordinates it.
     pub coordinator: i32,
     /// The current members.
     pub members: Vec<Member>,
-    /// Of every partition that has an offset or a member.
+    /// One entry per partition that has a committed offset or is assigned to a member.
     pub offsets: Vec<PartitionOffset>,
-    /// Over all partitions whose lag is known.
+    /// The sum over all partitions whose lag is known.
     pub lag: i64,
 }
 
 /// A consumer in a group.
 #[derive(Clone, Debug, Serialize)]
 pub struct Member {
-    /// Given by the coordinator.
+    /// The member ID, assigned by the coordinator.
     pub id: String,
-    /// Given by the client.
     pub client_id: String,
-    /// Where it runs.
     pub host: String,
     /// Its assigned partitions.
     #[serde(serialize_with = "as_names")]
@@ -65,7 +63,7 @@ pub struct Reconciliation {
     pub protocol: &'static str,
     /// The member epoch.
     pub epoch: i32,
-    /// The partitions that it will read.
+    /// The member's target assignment.
     #[serde(serialize_with = "as_names")]
     pub target_partitions: Vec<PartitionName>,
 }
@@ -73,9 +71,7 @@ pub struct Reconciliation {
 /// A group's offset and lag in one partition.
 #[derive(Clone, Debug, Serialize)]
 pub struct PartitionOffset {
-    /// The topic.
     pub topic: String,
-    /// Its partition.
     pub partition: i32,
     /// The committed offset.
     pub committed: Option<i64>,
@@ -121,7 +117,7 @@ impl Client {
         }
     }
 
-    /// Everything that is known of a group.
+    /// Describes a group's state, members, offsets and lag.
     pub async fn describe_group(&mut self, name: &str) -> Result<Group> {
         let coordinator = self.coordinator(name).await?;
         let mut group = match self.describe_consumer_group(coordinator, name).await? {
@@ -366,7 +362,7 @@ impl Client {
     }
 }
 
-/// The partitions in a member's assignment; none where the bytes are of another protocol.
+/// Decodes a member's assignment. Empty if it does not use the consumer protocol.
 fn assigned(bytes: bytes::Bytes) -> Vec<PartitionName> {
     let Ok(assignment) = ConsumerProtocolAssignment::from_versioned(bytes) else {
         return Vec::new();

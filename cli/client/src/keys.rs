@@ -31,7 +31,7 @@ fn murmur2(bytes: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    /// Values that Kafka's own unit tests name.
+    /// The test vectors are from Kafka's unit tests.
     #[test]
     fn keys_hash_as_kafka_hashes_them() {
         for (key, hash) in [

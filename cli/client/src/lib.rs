@@ -73,7 +73,7 @@ const ACL_ADVICE: &str = "an administrator can grant access with `janus acls add
 pub struct Client {
     bootstrap: Vec<String>,
     credentials: Credentials,
-    /// The connection that metadata comes through.
+    /// The connection for requests that any broker can serve, such as Metadata.
     any: Connection,
     /// host:port of every broker that clients may use.
     brokers: BTreeMap<i32, String>,
@@ -85,7 +85,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the first of `HOST:PORT,...` that answers.
+    /// Connects to the first of `HOST:PORT,...` that responds.
     pub async fn connect(bootstrap: &Bootstrap) -> Result<Self> {
         Self::connect_with(bootstrap, WaitPolicy::default()).await
     }
@@ -117,13 +117,12 @@ impl Client {
         Ok(client)
     }
 
-    /// Node ids of the brokers, as the last metadata named them.
+    /// The broker IDs in the latest metadata.
     pub fn brokers(&self) -> impl Iterator<Item = i32> {
         self.brokers.keys().copied()
     }
 
-    /// The state of some topics, or of all of them, from a broker that reaches the controller if
-    /// there is one.
+    /// The metadata of some topics, or of all of them, from a broker that reaches the controller if there is one.
     pub async fn metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
         let response = self.cached_metadata(topics).await?;
         let Some(address) = self.any.redirect(&response) else { return Ok(response) };
@@ -145,7 +144,7 @@ impl Client {
         }
     }
 
-    /// The same from the connected broker, even if it has lost the controller.
+    /// The connected broker's metadata, which may be stale if it cannot reach the controller.
     pub async fn cached_metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
         let response = self.call(&metadata_request(topics)).await?;
         self.update_brokers(&response);
@@ -179,7 +178,7 @@ impl Client {
         }
     }
 
-    /// Asks one broker.
+    /// Sends a request to the given broker.
     pub async fn call_broker<R: Request>(&mut self, id: i32, request: &R) -> Result<R::Response> {
         let address = self.brokers.get(&id).with_context(|| {
             let known: Vec<String> = self.brokers().map(|id| id.to_string()).collect();
@@ -271,8 +270,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a request to the coordinator of a group. Retries while `code` of the response says that
-    /// it moves, loads, or finds too few replicas in sync.
+    /// Sends a request to a group's coordinator. Retries while `code` of the response shows that the coordinator has
+    /// moved, is loading, or has too few in-sync replicas.
     pub async fn call_coordinator<R: Request>(
         &mut self,
         group: &str,
@@ -385,7 +384,7 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
     }
 }
 
-/// Opens connections to all at once: a list may name brokers that are gone or paused.
+/// Connects to all addresses concurrently, because some brokers may be down or paused.
 async fn first_that_answers(
     addresses: &[String],
     credentials: &Credentials,

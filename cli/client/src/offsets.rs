@@ -14,7 +14,7 @@ pub const LATEST: i64 = -1;
 /// The ListOffsets timestamp for the log start offset.
 pub const EARLIEST: i64 = -2;
 
-/// Which records of transactions a reader sees.
+/// A consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Isolation {
@@ -34,13 +34,12 @@ impl Isolation {
 
 /// Topic and partition.
 pub type PartitionName = (String, i32);
-/// Offsets, or why there is none.
+/// The offset or error code of each partition.
 pub type Offsets = BTreeMap<PartitionName, std::result::Result<i64, ErrorCode>>;
 
 impl Client {
-    /// The offset of the first record at or after a timestamp ([`LATEST`], [`EARLIEST`], or
-    /// milliseconds) for every partition of the topics in `metadata`. Past the last record the
-    /// answer is -1.
+    /// The offset of the first record at or after a timestamp ([`LATEST`], [`EARLIEST`], or milliseconds) for every
+    /// partition of the topics in `metadata`. Past the last record the offset is -1.
     pub async fn offsets(
         &mut self,
         metadata: &MetadataResponse,

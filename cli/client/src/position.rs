@@ -23,7 +23,7 @@ pub enum Position {
     TimestampMs(i64),
 }
 
-/// The text names no position.
+/// The error for an invalid position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid position '{0}'; expected earliest, latest, an offset, +N, -N, -1h (s, m, h, d, w), \
@@ -58,7 +58,7 @@ fn parse(text: &str, now: Duration) -> Option<Position> {
     }
 }
 
-/// Milliseconds since 1970, or a date, with or without a time. Without a zone it is the one of this machine.
+/// Parses epoch milliseconds, or a date with an optional time. The default time zone is the local one.
 fn time_ms(text: &str) -> Option<i64> {
     if let Ok(milliseconds) = text.parse::<i64>() {
         return Some(milliseconds).filter(|it| *it >= 0);

@@ -40,11 +40,11 @@ pub struct Layout {
     pub sizes: Sizes,
 }
 
-/// How far a reassignment is.
+/// The progress of a reassignment.
 #[derive(Clone, Copy, Debug)]
 pub struct MoveProgress {
     pub partitions_left: usize,
-    /// What the new replicas of the partitions in flight have copied.
+    /// The bytes copied so far by the adding replicas of ongoing reassignments.
     pub bytes_in_flight: u64,
 }
 
@@ -181,8 +181,8 @@ impl Client {
         unknown
     }
 
-    /// Moves partitions and returns when all of them have arrived. `throttle` is in bytes per second and broker. After
-    /// an error, the moves in flight continue and stay throttled.
+    /// Reassigns partitions and waits for completion. `throttle` is in bytes per second per broker. After an error,
+    /// ongoing reassignments continue and stay throttled.
     pub async fn move_partitions(
         &mut self,
         moves: &[Placement],
@@ -219,7 +219,8 @@ impl Client {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             self.verify_arrival(some).await?;
-            // Also after an interrupted command. A user who may not read configurations has set no throttle.
+            // This also removes the throttles of an interrupted command. Without `throttle`, ignore errors: a user who
+            // cannot describe configs has set none.
             was_throttled |= match self.unthrottle(&names).await {
                 Err(_) if throttle.is_none() => false,
                 listed => listed? || throttle.is_some(),
@@ -266,7 +267,7 @@ impl Client {
         Ok(())
     }
 
-    /// `None` cancels.
+    /// Submits reassignments. A replica list of `None` cancels one.
     async fn reassign(
         &mut self,
         changes: impl Iterator<Item = (PartitionName, Option<Vec<i32>>)>,
@@ -293,7 +294,7 @@ impl Client {
             response.error_message.as_deref(),
         )?;
         for topic in &response.responses {
-            // It has completed since it was listed.
+            // Ignore a reassignment that has completed since it was listed.
             let completed = ErrorCode::NoReassignmentInProgress.code();
             for it in topic.partitions.iter().filter(|it| it.error_code != completed) {
                 let what = format!("cannot move {}-{}", topic.name, it.partition_index);
@@ -433,7 +434,7 @@ mod tests {
             partition: 0,
             replicas: replicas.to_vec(),
         };
-        // It moves from broker 4 to broker 5.
+        // A replica is being reassigned from broker 4 to broker 5.
         let mut layout = Layout { partitions: vec![of(&[1, 2, 5, 4])], ..Layout::default() };
         layout.take_away(BTreeMap::from([(("orders".into(), 0), vec![4])]));
         assert_eq!(layout.partitions, [of(&[1, 2, 5])]);

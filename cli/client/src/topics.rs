@@ -15,7 +15,6 @@ use crate::{ADMIN_TIMEOUT_MS, Client, check, nearest_key};
 /// A topic to create.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
-    /// Its name.
     pub name: String,
     /// `None` uses the cluster's `num.partitions`.
     pub partitions: Option<i32>,

@@ -266,8 +266,7 @@ impl Client {
         Ok(open)
     }
 
-    /// The open transactions that no coordinator will end: unchanged in the log before and after the coordinators
-    /// denied knowing them.
+    /// The open transactions that no coordinator knows, and that are unchanged after the coordinators were queried.
     pub async fn hanging_transactions(
         &mut self,
         only: Option<&PartitionName>,

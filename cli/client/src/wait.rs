@@ -16,7 +16,7 @@ pub struct WaitPolicy {
     tell: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
-/// One wait.
+/// The state of one retry loop.
 #[derive(Debug)]
 pub struct Wait {
     wait_policy: WaitPolicy,
@@ -28,7 +28,7 @@ pub struct Wait {
 }
 
 impl WaitPolicy {
-    /// `tell` gets whole sentences.
+    /// `tell` receives progress messages as complete sentences.
     pub fn new(limit: Duration, tell: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { limit, tell: Arc::new(tell) }
     }
@@ -43,7 +43,6 @@ impl WaitPolicy {
         self.limit.min(crate::CALL_TIMEOUT)
     }
 
-    /// Begins to wait.
     pub fn wait(&self) -> Wait {
         let now = Instant::now();
         Wait { wait_policy: self.clone(), since: now, quiet_since: now, told: String::new() }

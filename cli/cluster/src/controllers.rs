@@ -19,7 +19,7 @@ use super::updates::{Known, Updates};
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1000);
 /// How long to wait for the standbys after the active controller has responded.
 const GRACE: Duration = Duration::from_millis(100);
-/// A large image comes in many chunks.
+/// The timeout for fetching a metadata image, which may take many chunks.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for an active controller. Running controllers elect one in less.
@@ -77,7 +77,7 @@ impl Quorum {
     }
 }
 
-/// Asks every controller at once.
+/// Sends DescribeQuorum to all controllers concurrently.
 pub async fn describe_quorum(
     endpoints: &[String],
     cluster_id: &str,

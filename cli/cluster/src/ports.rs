@@ -54,7 +54,7 @@ impl Ports {
         self.base + id as u16
     }
 
-    /// Broker `id`, which does not run yet.
+    /// The entry for broker `id`, without a process.
     pub(super) fn broker_server(self, id: i32) -> Server {
         Server {
             id: ServerId::broker(id),

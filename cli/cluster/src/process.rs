@@ -67,7 +67,7 @@ impl Process {
             .process_group(0)
             .spawn()?;
         let pid = child.id().expect("a child that was not awaited has a pid") as i32;
-        // Already gone and reaped: any start time will do, it matches nothing.
+        // If the process was already reaped, the empty start time matches no process.
         let started = read_stat(pid).map(|stat| stat.started).unwrap_or_default();
         Ok(Self { pid, started })
     }
@@ -76,7 +76,7 @@ impl Process {
     pub fn state(&self) -> ProcessState {
         match read_stat(self.pid) {
             Some(stat) if stat.started != self.started => ProcessState::Gone,
-            // A zombie with other threads is still ending, and holds its files until it has ended.
+            // A zombie with other threads is still exiting, and keeps its files open until they are gone.
             Some(Stat { state: 'Z' | 'X' | 'x', threads: ..=1, .. }) | None => ProcessState::Gone,
             Some(Stat { state: 'T' | 't', .. }) => ProcessState::Paused,
             Some(_) => ProcessState::Running,
@@ -88,7 +88,7 @@ impl Process {
         self.state() != ProcessState::Gone
     }
 
-    /// Sends a signal. False: the process is gone.
+    /// Sends a signal. Returns false if the process has exited.
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
         let Some(pidfd) = self.open()? else { return Ok(false) };
         match pidfd_send_signal(&pidfd, signal) {
@@ -116,7 +116,7 @@ impl Process {
         Ok(())
     }
 
-    /// Waits for the end of the process; false when it still runs after `limit`.
+    /// Waits for the process to exit. Returns false if it is still running after `limit`.
     pub async fn ended_within(&self, limit: Duration) -> bool {
         let ended = async {
             while self.is_alive() {
@@ -126,7 +126,7 @@ impl Process {
         tokio::time::timeout(limit, ended).await.is_ok()
     }
 
-    /// A handle on exactly this process, `None` when it is gone.
+    /// Opens a pidfd for this process. `None` if it has exited.
     fn open(&self) -> io::Result<Option<OwnedFd>> {
         let Some(pid) = Pid::from_raw(self.pid) else { return Ok(None) };
         let pidfd = match pidfd_open(pid, PidfdFlags::empty()) {

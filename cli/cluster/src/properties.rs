@@ -23,7 +23,7 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
     set("janus.cluster.secret.file", data.join(SECRET_FILE).display().to_string());
     let controllers = || cluster.of_role(Role::Controller);
     set("controller.quorum.bootstrap.servers", endpoints(controllers()));
-    // The controllers probe brokers there.
+    // Controllers need this too, because they probe brokers on this listener.
     set("inter.broker.listener.name", "REPLICATION".into());
     match server.id.role {
         Role::Broker => set(

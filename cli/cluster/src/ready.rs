@@ -30,7 +30,7 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the next partition to get a leader. After an unclean shutdown, the controller first compares logs.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A server whose process is gone.
+/// A server that has exited.
 #[derive(Debug, thiserror::Error)]
 #[error("{id} exited before it was ready\n{log}")]
 pub(super) struct Ended {
@@ -49,7 +49,7 @@ impl LocalCluster {
         wait_until_topics_can_be_created(&self.bootstrap_at(state.bootstrap())).await
     }
 
-    /// Returns once these servers serve: a broker is unfenced, a controller knows the active one.
+    /// Waits until these servers are ready: brokers are unfenced, and controllers know the active controller.
     pub async fn wait_until_serving(&self, servers: &[ServerId]) -> Result<()> {
         self.wait_for_servers(servers, READY_TIMEOUT).await.map(drop)
     }

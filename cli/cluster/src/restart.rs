@@ -11,8 +11,8 @@ use super::{LocalCluster, POLL_INTERVAL, zookeeper};
 use client::{Bootstrap, Client, Copies, WaitPolicy};
 
 impl LocalCluster {
-    /// Controlled stop and start of one server; returns when it serves. False: it did not stop in
-    /// time and was killed.
+    /// Restarts a server gracefully and waits until it is ready. Returns false if the shutdown timed out and the server
+    /// was killed.
     pub async fn restart(&self, id: ServerId) -> Result<bool> {
         self.check_configuration(id)?;
         let in_time = self.stop(id).await?;
@@ -35,9 +35,8 @@ impl LocalCluster {
         }
     }
 
-    /// Brokers first, one by one, each when every partition has all its replicas in sync; then the
-    /// controllers, the active one last, so that leadership moves once; then the ensemble in the same
-    /// way, if it is the cluster's own and in use.
+    /// Restarts the brokers one at a time, each once all ISRs are full. The controllers follow, the active one last so
+    /// that leadership moves only once, and then likewise the local ensemble, if it is in use.
     pub async fn restart_all(
         &self,
         wait_policy: &WaitPolicy,
@@ -78,7 +77,7 @@ impl LocalCluster {
     }
 }
 
-/// Waits until every replica of any cluster is in sync, for as long as replicas grow.
+/// Waits until all ISRs of a local or remote cluster are full. Times out only if the replicas stop catching up.
 pub async fn wait_until_in_sync(bootstrap: &Bootstrap, wait_policy: &WaitPolicy) -> Result<()> {
     let mut client = Client::connect_with(bootstrap, wait_policy.clone()).await?;
     let mut copies = Copies::new(wait_policy);

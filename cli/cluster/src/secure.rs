@@ -53,7 +53,7 @@ pub struct Certificates<'a> {
 #[serde(transparent)]
 pub struct SecurityFiles(PathBuf);
 
-/// The credentials of the administrator of a cluster that is secured with `files`, or not at all.
+/// The administrator's credentials, or plaintext if `files` is `None`.
 pub fn administrator(files: Option<&SecurityFiles>) -> Result<Credentials> {
     let credentials = files.map(|it| Credentials::read(&it.path(CLIENT_PROPERTIES)));
     Ok(credentials.transpose()?.unwrap_or_default())

@@ -46,7 +46,7 @@ impl Mode {
 pub enum Role {
     /// Keeps the metadata of a cluster in ZooKeeper mode.
     ZooKeeper,
-    /// Decides every change of the metadata while it is active.
+    /// Manages the cluster metadata while it is active.
     Controller,
     /// Serves clients.
     Broker,
@@ -234,7 +234,7 @@ impl Server {
         }
     }
 
-    /// Whether its process is there, running or paused.
+    /// Whether its process exists, running or paused.
     pub fn is_alive(&self) -> bool {
         self.process.as_ref().is_some_and(Process::is_alive)
     }

@@ -1,4 +1,4 @@
-//! The document of `janus status`. `health` produces it.
+//! The output of `janus status`, which `health` produces.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ pub struct Status {
     pub uncompared: Vec<Unchecked>,
     /// Why servers reject the metadata store, and what to do. Also listed in `problems`.
     pub store_problem: Option<String>,
-    /// What healing does, or why it waits. `None` if it is off, or if no controller is active.
+    /// The progress of self-healing, or why it is waiting. `None` if it is disabled or no controller is active.
     pub healing: Option<String>,
     /// 22 characters, as Kafka writes a UUID.
     pub cluster_id: String,
@@ -38,9 +38,9 @@ pub struct Status {
     pub controller: Option<ActiveController>,
     /// `None` if no server describes the controllers.
     pub quorum: Option<QuorumStatus>,
-    /// By id.
+    /// Sorted by ID.
     pub brokers: Vec<BrokerStatus>,
-    /// By id.
+    /// Sorted by ID.
     pub controllers: Vec<ControllerStatus>,
     /// `None` where no ensemble is used.
     pub zookeeper: Option<ZooKeeperStatus>,
@@ -48,7 +48,7 @@ pub struct Status {
     pub unused_zookeeper: Vec<ZooKeeperServerStatus>,
     /// Includes internal topics. Like the counts below, `None` if no server returned metadata.
     pub topics: Option<usize>,
-    /// Of all topics.
+    /// The total partition count.
     pub partitions: Option<usize>,
     /// Partitions with a replica that is not in sync.
     pub under_replicated: Option<usize>,
@@ -70,23 +70,21 @@ pub struct Status {
 pub struct ActiveController {
     /// Its `node.id`.
     pub id: i32,
-    /// The term: rises with every election.
+    /// The controller epoch, which increases with every election.
     pub epoch: u64,
 }
 
-/// The position of the controllers, whether or not one is active.
+/// The quorum's epoch and committed offset, whether or not a controller is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct QuorumStatus {
     pub epoch: u64,
     pub committed_offset: Option<u64>,
 }
 
-/// One broker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct BrokerStatus {
     /// Its `node.id`.
     pub id: i32,
-    /// Whether it serves.
     pub state: BrokerState,
     pub contact: Contact,
     /// Where clients reach it. Empty for a broker that is known only from its replicas.
@@ -113,7 +111,7 @@ pub struct BrokerStatus {
     pub disk_bytes: Option<u64>,
     /// A log directory that it cannot use.
     pub failed_directory: Option<PathBuf>,
-    /// How many strays it keeps. `None` if it does not report them.
+    /// The number of its stray logs. `None` if it does not report them.
     pub strays: Option<usize>,
     /// Partitions that it stopped replicating because the leader lacks committed records.
     pub halted_replicas: Vec<String>,
@@ -142,7 +140,6 @@ pub enum BrokerState {
     Down,
 }
 
-/// One controller.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ControllerStatus {
     /// Its `node.id`.
@@ -195,7 +192,6 @@ pub struct ZooKeeperStatus {
     pub servers: Vec<ZooKeeperServerStatus>,
 }
 
-/// One ZooKeeper server.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ZooKeeperServerStatus {
     /// Its `myid` if it is local, or else its position in the connect string, from 1.

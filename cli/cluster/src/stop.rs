@@ -30,7 +30,7 @@ pub struct Stopped {
 }
 
 impl LocalCluster {
-    /// SIGKILL, and waits until the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&self, id: ServerId) -> Result<()> {
         let process = self.running(id)?;
         kill(id, &process).await
@@ -48,7 +48,7 @@ impl LocalCluster {
         self.running(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
     }
 
-    /// SIGCONT.
+    /// Resumes the process with SIGCONT.
     pub async fn resume(&self, id: ServerId) -> Result<()> {
         self.running(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
     }
@@ -178,7 +178,7 @@ fn shutdown_timeout(state: &ClusterState) -> Duration {
     if alive * 2 > controllers.len() { SHUTDOWN_TIMEOUT } else { LONELY_SHUTDOWN_TIMEOUT }
 }
 
-/// SIGKILL, and waits until the process is gone.
+/// Sends SIGKILL and waits for the process to exit.
 pub(super) async fn kill(id: ServerId, process: &Process) -> Result<()> {
     process.signal(Signal::KILL).with_context(|| format!("cannot kill {id}"))?;
     match process.ended_within(KILL_TIMEOUT).await {
@@ -187,7 +187,7 @@ pub(super) async fn kill(id: ServerId, process: &Process) -> Result<()> {
     }
 }
 
-/// SIGTERM. False: the process did not end in time and was killed.
+/// Sends SIGTERM. Returns false if the process did not exit in time and was killed.
 pub(super) async fn terminate(id: ServerId, process: &Process, limit: Duration) -> Result<bool> {
     process.signal(Signal::TERM).with_context(|| format!("cannot stop {id}"))?;
     // A paused process handles SIGTERM only after it resumes.

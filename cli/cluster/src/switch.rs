@@ -15,7 +15,7 @@ use tokio::process::Command;
 use super::state::{ClusterState, Mode, Role, Server, ServerId, lock};
 use super::{LocalCluster, find_binaries, ports, properties, zookeeper};
 
-/// As in a new cluster in ZooKeeper mode.
+/// The ensemble size, as in a new cluster in ZooKeeper mode.
 const SERVERS: i32 = 3;
 
 impl LocalCluster {
@@ -118,7 +118,7 @@ pub struct SwitchEnded {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct OutdatedLine {
     pub file: String,
-    /// From 1.
+    /// The line number, starting at 1.
     pub line: usize,
     pub found: String,
     pub instead: String,

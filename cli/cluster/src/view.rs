@@ -24,7 +24,7 @@ use client::{Client, ClientError, Connection};
 /// Kafka's metadata topic, which a DescribeQuorum request must name.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// What is known of a cluster.
+/// A snapshot of the cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct View {
     pub cluster_id: Option<String>,
@@ -63,7 +63,7 @@ pub(super) struct PartitionView {
     pub awaited: Vec<i32>,
 }
 
-/// A voter responds to its leader several times per election timeout.
+/// A voter counts as unresponsive after this long. A healthy one responds several times per election timeout.
 const SILENCE_MS: i64 = 5_000;
 
 /// The quorum of controllers, as a broker or a controller describes it.
@@ -88,7 +88,7 @@ pub struct ControllerView {
     pub log_end_offset: Option<i64>,
     pub last_fetch_timestamp_ms: Option<i64>,
     pub last_caught_up_timestamp_ms: Option<i64>,
-    /// The active controller has not heard from it for long.
+    /// Whether its last contact with the active controller is older than `SILENCE_MS`.
     pub is_silent: bool,
 }
 
@@ -224,11 +224,11 @@ impl View {
         Self { cluster_id, brokers: brokers.collect(), ..Self::default() }
     }
 
-    /// Asks the brokers.
+    /// Fetches the view from a broker.
     pub(super) async fn fetch(client: &mut Client) -> Result<Self> {
         let metadata = client.metadata(None).await?;
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        // Older brokers do not know that request: then fenced brokers are not shown.
+        // Older brokers do not support this request, in which case fenced brokers are omitted.
         let cluster = client.call(&request).await.ok().filter(|it| it.error_code == 0);
         Ok(Self::of_metadata(&metadata, cluster.as_ref()))
     }
@@ -263,7 +263,7 @@ fn silent(heard_ms: &[i64]) -> Vec<bool> {
 }
 
 impl QuorumView {
-    /// Asks the controllers themselves.
+    /// Sends DescribeQuorum directly to the controllers.
     pub async fn ask(&self, cluster_id: &str, credentials: &Credentials) -> Quorum {
         let endpoints: Vec<String> =
             self.controllers.values().map(|controller| controller.endpoint.clone()).collect();

@@ -24,7 +24,7 @@ use crate::watch::Ends;
 /// The timeout of one broker request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Everything that a page may ask.
+/// A query from the web page.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "ask", rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum Question {
@@ -37,7 +37,7 @@ pub(crate) enum Question {
     Topic {
         name: String,
     },
-    /// Its configuration, and where each value comes from.
+    /// A topic's configs and their sources.
     Config {
         topic: String,
     },
@@ -98,7 +98,7 @@ struct TopicView {
     stored_bytes: Option<u64>,
     rates: Series,
     groups: Vec<GroupRow>,
-    /// The order of the letters in `partitions`.
+    /// The broker that each replica state letter in `partitions` refers to.
     brokers: Vec<i32>,
     partitions: Vec<PartitionRow>,
 }
@@ -106,7 +106,7 @@ struct TopicView {
 #[derive(Debug, Serialize)]
 struct PartitionRow {
     index: i32,
-    /// As in `view::Map`.
+    /// One replica state letter per broker; see `view::Map`.
     letters: String,
     leader: Option<i32>,
     isr: Vec<i32>,

@@ -1,4 +1,4 @@
-//! What one broker holds, by topic.
+//! The replicas on one broker, by topic.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::observe::Observer;
 
-/// Everything that a page may change.
+/// A change that the web page can request.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum Change {

@@ -122,12 +122,12 @@ impl Progress {
         self.moments.iter().map(|it| it.lag)
     }
 
-    /// Records a second that it reads.
+    /// The consume rate, in records per second.
     pub(crate) fn rate(&self) -> f32 {
         self.over(READ_WINDOW_MS, |then, now| (now.passed - then.passed) as f32).unwrap_or(0.0)
     }
 
-    /// By how many records a second the lag grows. `None`: not watched for long enough.
+    /// The lag growth in records per second. `None` until there are enough samples.
     pub(crate) fn growth(&self) -> Option<f32> {
         let watched = self.moments.back()?.at_ms - self.moments.front()?.at_ms;
         let growth = self.over(TREND_WINDOW_MS, |then, now| (now.lag - then.lag) as f32);
@@ -174,7 +174,7 @@ mod tests {
         let (mut flow, mut progress) = (Flow::default(), Progress::default());
         for second in 0..30_u64 {
             flow.advance(second * 1000, &[(0, second as i64 * 100)]);
-            // It commits every fifth second.
+            // The group commits every five seconds.
             let committed = BTreeMap::from([(0, second as i64 / 5 * 500)]);
             progress.commit(second * 1000, committed, &flow);
         }

@@ -28,9 +28,9 @@ pub enum Sign {
 /// One finding about the cluster's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Headline {
-    /// How bad it is.
+    /// The severity.
     pub sign: Sign,
-    /// In a few words.
+    /// A short summary.
     pub verdict: String,
     /// The details or consequences.
     pub sentence: String,
@@ -40,7 +40,7 @@ fn headline(sign: Sign, verdict: String, sentence: impl Into<String>) -> Headlin
     Headline { sign, verdict, sentence: sentence.into() }
 }
 
-/// Never empty. The first one has the sign of the verdict.
+/// Never empty. The first headline has the severity of the overall verdict.
 pub(crate) fn headlines(watch: &Watch) -> Vec<Headline> {
     let Some(status) = &watch.status else {
         return vec![match &watch.status_error {

@@ -62,7 +62,7 @@ impl Link {
     }
 }
 
-/// A link to each broker that serves.
+/// One connection per live broker.
 #[derive(Debug)]
 pub(crate) struct Links {
     credentials: Credentials,

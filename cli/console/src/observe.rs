@@ -105,12 +105,12 @@ impl Observer {
         self.views.subscribe()
     }
 
-    /// Lets the page show a shop beside its cluster: `demo::Picture` as JSON.
+    /// Publishes a `demo::Picture`, as JSON, for the page to show with the cluster.
     pub fn show_shop(&self, picture: Value) {
         *self.shop.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(picture));
     }
 
-    /// Watches until it is dropped.
+    /// Polls the cluster until the future is dropped.
     pub async fn run(self: &Arc<Self>) {
         tokio::join!(
             self.describe(),

@@ -35,11 +35,11 @@ pub(crate) struct Outage {
 /// One step of a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
-    /// Since the broker was lost.
+    /// The time since the broker failed.
     pub after_ms: u64,
     /// What happened.
     pub text: String,
-    /// It has not happened yet.
+    /// Whether the step is still pending.
     pub waits: bool,
 }
 
@@ -122,7 +122,7 @@ impl Outage {
         is_open && now_ms.saturating_sub(self.at_ms) < URGENT_MS
     }
 
-    /// What became of its partitions, as a sentence.
+    /// Describes the failover of the broker's partitions in one sentence.
     pub(crate) fn sentence(&self) -> String {
         let led = self.led.len();
         let its = if led == 1 {
@@ -144,7 +144,7 @@ impl Outage {
         }
     }
 
-    /// The steps so far, and the one that is waited for.
+    /// The completed steps and the pending one.
     pub(crate) fn steps(&self, now_ms: u64) -> Vec<Step> {
         let broker = self.broker;
         let lost = format!("Broker {broker} lost");

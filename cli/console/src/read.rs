@@ -37,7 +37,7 @@ const FOLLOWED_MAX: i64 = 100;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Which records, as a page asks for them.
+/// A record query from the web page.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Wanted {
@@ -98,7 +98,7 @@ pub(crate) enum Told {
         read: i64,
         of: i64,
     },
-    /// Records that came too fast to be shown.
+    /// The number of records skipped because they arrived too fast to display.
     PassedOver(i64),
     /// The last message. `positions` has the offsets to resume at, and is empty if nothing is left.
     End {
@@ -264,7 +264,7 @@ fn in_time(found: &mut [Shown], backwards: bool) {
         }
     }
     let times: BTreeMap<(i32, i64), i64> = times.into_iter().collect();
-    // Stable: records of one partition stay as they are.
+    // The sort is stable, which preserves the order within each partition.
     found.sort_by_key(|it| times[&(it.partition, it.offset)]);
 }
 
@@ -294,7 +294,7 @@ impl<'a> Reader<'a> {
         layout
     }
 
-    /// Offsets of the partitions that are read: their ends, their beginnings, or those at a time.
+    /// Calls ListOffsets with `timestamp` for the selected partitions.
     async fn offsets(&mut self, timestamp: i64) -> Result<BTreeMap<i32, i64>> {
         let begun = Instant::now();
         loop {
@@ -334,7 +334,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// What is to be read of each partition.
+    /// The offset range to read in each partition.
     async fn ranges(&mut self) -> Result<BTreeMap<i32, Range>> {
         let (first, end) = (self.offsets(EARLIEST).await?, self.offsets(LATEST).await?);
         let at_time = match self.wanted.start {
@@ -394,7 +394,7 @@ impl<'a> Reader<'a> {
                 }
                 read += window.to - window.from;
             }
-            // Those that do not fit are read again next time.
+            // Records beyond the limit are left for the next read.
             let rest = found.split_off(found.len().min(limit - shown));
             for it in rest.iter().rev() {
                 let range = left.get_mut(&it.partition).expect("it has a window");

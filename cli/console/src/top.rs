@@ -18,9 +18,9 @@ const EVENTS_MIN: usize = 3;
 /// The size and capabilities of the output terminal.
 #[derive(Clone, Copy, Debug)]
 pub struct Screen {
-    /// Lines are cut here.
+    /// Longer lines are truncated.
     pub columns: usize,
-    /// More lines are left out.
+    /// Further lines are omitted.
     pub rows: usize,
     /// Whether anything may be bold or coloured.
     pub color: bool,

@@ -34,11 +34,11 @@ pub struct View {
     /// Whether a health check has ended, with a status or with an error.
     #[serde(skip)]
     pub is_checked: bool,
-    /// No broker answers.
+    /// Whether no broker responds.
     pub silent: bool,
     /// The metadata mode and the active controller.
     pub coordination: ControllerState,
-    /// By id.
+    /// Sorted by ID.
     pub brokers: Vec<BrokerRow>,
     /// The total number of partitions.
     pub partitions: usize,
@@ -48,9 +48,9 @@ pub struct View {
     pub short: usize,
     /// The steps of the last failover; empty when nothing failed for a while.
     pub failover: Vec<Step>,
-    /// Records a second.
+    /// Produce and consume rates, in records per second.
     pub rates: Series,
-    /// Bytes a second that all brokers together store.
+    /// The total log growth of all brokers.
     pub bytes_per_s: u64,
     /// The replica assignment and the state of each replica.
     pub map: Map,
@@ -75,12 +75,10 @@ pub struct Series {
     pub read: Vec<u32>,
 }
 
-/// A broker.
 #[derive(Clone, Debug, Serialize)]
 pub struct BrokerRow {
     /// Its `node.id`.
     pub id: i32,
-    /// Whether it serves.
     pub state: BrokerState,
     /// When its outage began.
     pub since_ms: Option<u64>,
@@ -98,7 +96,7 @@ pub struct BrokerRow {
     pub lacks: usize,
     /// The size of its replicas. `None` if not reported.
     pub size_bytes: Option<u64>,
-    /// How fast that grows.
+    /// The growth rate of `size_bytes`.
     pub bytes_per_s: Option<u64>,
     /// The free space on its fullest disk.
     pub free_bytes: Option<u64>,
@@ -108,7 +106,7 @@ pub struct BrokerRow {
 /// behind (out of sync), `G` gone (its broker is down), `.` no replica.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Map {
-    /// The order of the letters.
+    /// The broker that each letter position refers to.
     pub brokers: Vec<i32>,
     /// By topic, with the partitions in their order.
     pub topics: Vec<(Arc<str>, Vec<String>)>,
@@ -119,7 +117,6 @@ pub struct Map {
 /// A topic in the list.
 #[derive(Clone, Debug, Serialize)]
 pub struct TopicRow {
-    /// Its name.
     pub name: Arc<str>,
     /// The partition count.
     pub partitions: usize,
@@ -127,9 +124,9 @@ pub struct TopicRow {
     pub offline: usize,
     /// Under-replicated partitions.
     pub short: usize,
-    /// Records a second.
+    /// The produce rate, in records per second.
     pub rate: u32,
-    /// The same over two minutes.
+    /// The produce rates of the last two minutes.
     pub rates: Vec<u32>,
     /// The groups that consume it.
     pub groups: Vec<GroupRow>,
@@ -138,15 +135,14 @@ pub struct TopicRow {
 /// A group that reads a topic.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupRow {
-    /// Its name.
     pub name: String,
     /// `Stable`, `Empty`, ...
     pub state: String,
-    /// Records between what it has committed and the end.
+    /// The records between the committed offsets and the end offsets.
     pub lag: i64,
-    /// Records a second by which that grows. `None`: not watched for long enough.
+    /// The lag growth in records per second. `None` until there are enough samples.
     pub growth: Option<i32>,
-    /// Records a second that it reads.
+    /// The consume rate, in records per second.
     pub rate: u32,
     /// Its lag over time.
     pub lags: Vec<i64>,
@@ -160,14 +156,14 @@ impl GroupRow {
     }
 }
 
-/// How fast a group reads, and its lag grows, in records a second.
+/// A group's lag growth and consume rate, in records per second.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Pace {
     pub growth: i32,
     pub rate: u32,
 }
 
-/// A group in the list of all.
+/// A row of the group list.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct GroupSummary {
     pub name: String,
@@ -262,7 +258,7 @@ impl Watch {
         Map { brokers: ids, topics, left_out }
     }
 
-    /// How one partition of a topic is drawn, at this moment.
+    /// The replica state letters of one partition; see [`Map`].
     pub(crate) fn letters_of(
         &self,
         topic: &Arc<str>,
@@ -365,7 +361,7 @@ impl Watch {
         self.groups.iter().filter_map(reads).collect()
     }
 
-    /// Records of one topic over time.
+    /// A topic's produce and consume rates.
     pub(crate) fn topic_series(&self, topic: &Arc<str>) -> Series {
         let Some(flow) = self.flows.get(topic) else { return Series::default() };
         let steps = self.rates.len().min(flow.rates.len());
@@ -379,7 +375,7 @@ impl Watch {
                 .skip(flow.rates.len() - steps)
                 .map(|it| it.round() as u32)
                 .collect(),
-            // Only the rate of this moment is known.
+            // The consume rate has no per-topic history.
             read: vec![read.round() as u32],
         }
     }

@@ -31,7 +31,7 @@ pub(crate) type Ends = BTreeMap<Arc<str>, Vec<(i32, i64)>>;
 pub(crate) enum Observation {
     /// New cluster metadata.
     Layout(Layout),
-    /// No broker answers, for this reason.
+    /// No broker responds. Contains the error.
     Silence(String),
     /// The process of a broker accepts connections.
     Reached(i32),
@@ -41,7 +41,7 @@ pub(crate) enum Observation {
     Ends(Ends),
     /// The end offsets of the partitions that a failover is waiting for.
     SomeEnds(Ends),
-    /// What a broker has on its disks.
+    /// A broker's DescribeLogDirs result.
     Disks(i32, Disks),
     /// Every consumer group, and what it has committed.
     Groups(BTreeMap<String, Committed>),
@@ -51,10 +51,10 @@ pub(crate) enum Observation {
     Events(i32, recorder::Page),
 }
 
-/// A consumer group as it was listed.
+/// A consumer group's state and committed offsets.
 #[derive(Debug, Default)]
 pub(crate) struct Committed {
-    /// As its coordinator calls it: `Stable`, `Empty`.
+    /// The group state, such as `Stable` or `Empty`.
     pub state: String,
     pub offsets: BTreeMap<Arc<str>, BTreeMap<i32, i64>>,
 }
@@ -64,11 +64,11 @@ pub(crate) struct Committed {
 pub struct ControllerState {
     /// `raft` or `zookeeper`.
     pub mode: Option<String>,
-    /// Rises with every switch of the mode.
+    /// Increases with every mode switch.
     pub generation: Option<u32>,
     /// The active controller.
     pub controller: Option<i32>,
-    /// Rises with every election.
+    /// The controller epoch.
     pub epoch: Option<i64>,
     /// Whether the cluster reports its active controller. Only then does `None` mean that there is none.
     #[serde(skip)]
@@ -99,7 +99,7 @@ pub struct Event {
     pub bad: bool,
 }
 
-/// Records written and read a second, at one moment.
+/// One sample of the produce and consume rates, in records per second.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rates {
     pub at_ms: u64,
@@ -113,7 +113,7 @@ pub(crate) struct Group {
     pub topics: BTreeMap<Arc<str>, Progress>,
 }
 
-/// What a broker stores, and how fast that grows.
+/// A broker's disk usage and its growth rate.
 #[derive(Debug)]
 pub(crate) struct Stored {
     at_ms: u64,
@@ -258,7 +258,7 @@ impl Watch {
         }
     }
 
-    /// What a broker leads, or led until a moment ago.
+    /// The partitions that a broker leads or recently led.
     fn led_by(&self, now_ms: u64, broker: i32) -> BTreeSet<TopicPartition> {
         let leads = self.layout.partitions().filter(|(_, it)| it.leader == Some(broker));
         let leads = leads.map(|(topic, it)| (topic.clone(), it.index));

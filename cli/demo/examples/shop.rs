@@ -30,7 +30,7 @@ async fn main() -> anyhow::Result<()> {
         rate: 1000,
         session_timeout_ms: 3000,
         cancelled: Box::pin(async {
-            // Without a signal handler the shop simply cannot be closed early.
+            // Without a signal handler, the run cannot be cancelled.
             if tokio::signal::ctrl_c().await.is_err() {
                 std::future::pending::<()>().await;
             }

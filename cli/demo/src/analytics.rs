@@ -71,7 +71,6 @@ pub struct Funnel {
 /// A product and how it sold.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ProductSales {
-    /// Its name.
     pub product: String,
     /// How many were sold.
     pub units: u64,
@@ -84,7 +83,7 @@ pub struct ProductSales {
 pub struct AnalyticsReport {
     /// Events seen.
     pub events: u64,
-    /// Per second of the run.
+    /// The average over the run.
     pub events_per_second: f64,
     /// Clicks among them.
     pub clicks: u64,
@@ -92,7 +91,7 @@ pub struct AnalyticsReport {
     pub cart_additions: u64,
     /// Purchases among them.
     pub transactions: u64,
-    /// What all purchases cost.
+    /// The total amount of all purchases.
     pub revenue: f64,
     /// Revenue per minute of processing time.
     pub revenue_per_minute: f64,
@@ -182,7 +181,7 @@ impl Analytics {
         }
     }
 
-    /// Forgets the older half of all visits, after counting them.
+    /// Adds the older half of the visits to the totals and evicts them.
     fn settle_oldest(&mut self) {
         let mut times: Vec<i64> = self.visits.values().map(|visit| visit.last_ms).collect();
         let (_, median, _) = times.select_nth_unstable(VISITS_MAX / 2);
@@ -197,7 +196,7 @@ impl Analytics {
         });
     }
 
-    /// Revenue of the last minute, or of as much of it as has passed, per minute.
+    /// The revenue of the last minute, extrapolated if less than a minute has passed.
     pub fn revenue_per_minute_now(&self, second: u64) -> f64 {
         let Some(first) = self.first_second else { return 0.0 };
         let span = (second.saturating_sub(first) + 1).min(WINDOW_SECONDS);

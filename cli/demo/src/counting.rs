@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Counts of keys, the rarest of which are forgotten when there are too many.
+/// Counts keys, and evicts the rarest when it is full.
 #[derive(Debug, Clone)]
 pub(crate) struct Counter<K> {
     counts: HashMap<K, u64>,
@@ -34,7 +34,7 @@ impl<K: Hash + Eq> Counter<K> {
         }
     }
 
-    /// The count of a key, 0 if it is unknown or forgotten.
+    /// The count of a key, 0 if it is unknown or was evicted.
     pub(crate) fn get<Q>(&self, key: &Q) -> u64
     where
         K: std::borrow::Borrow<Q>,
@@ -48,7 +48,7 @@ impl<K: Hash + Eq> Counter<K> {
         self.counts.iter().map(|(key, count)| (key, *count))
     }
 
-    /// By how much counts may be too low.
+    /// The maximum undercount.
     pub(crate) fn floor(&self) -> u64 {
         self.floor
     }

@@ -1,4 +1,4 @@
-//! What happens in the shop, as the records of its three topics.
+//! The shop's events and their three topics.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,6 @@ pub enum Topic {
 }
 
 impl Topic {
-    /// All three.
     pub const ALL: [Topic; 3] = [Topic::Clicks, Topic::CartAdditions, Topic::Transactions];
 
     /// The topic's name in the cluster.
@@ -31,7 +30,7 @@ impl Topic {
         Topic::ALL.into_iter().find(|topic| topic.name() == name)
     }
 
-    /// Its place in [`Topic::ALL`].
+    /// Its index in [`Topic::ALL`].
     pub fn index(self) -> usize {
         self as usize
     }
@@ -84,11 +83,10 @@ pub enum Action {
 /// A product in a cart or a purchase.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Item {
-    /// Its name; empty where the data names no products.
+    /// The product name. Empty if the input has none.
     pub product: String,
-    /// How many.
     pub quantity: f64,
-    /// Price of one.
+    /// The unit price.
     pub price: f64,
 }
 
@@ -106,11 +104,10 @@ impl Event {
 /// A record value: an event with its unique ID.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Published {
-    /// Which run of the shop wrote it.
+    /// The ID of the run that produced it.
     pub run: String,
-    /// Its number within the run; both together identify it.
+    /// The sequence number within the run.
     pub sequence: u64,
-    /// The event.
     #[serde(flatten)]
     pub event: Event,
 }

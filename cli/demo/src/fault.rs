@@ -17,9 +17,9 @@ pub type FaultFuture = Pin<Box<dyn Future<Output = anyhow::Result<String>> + Sen
 pub struct FaultAction {
     /// Its name in the report.
     pub name: String,
-    /// When it happens, in seconds since the shop opened.
+    /// The start time, in seconds since the run started.
     pub at_second: f64,
-    /// What happens. Runs to its end even if the shop closes meanwhile.
+    /// Injects the fault. It completes even if the run ends meanwhile.
     pub run: Box<dyn FnOnce() -> FaultFuture + Send>,
 }
 
@@ -76,7 +76,7 @@ pub(crate) async fn run_faults(
         let now_us = clock.now_us();
         let at_second = (now_us - opened_us) as f64 / 1e6;
         lock(&gaps).mark(&fault.name, now_us);
-        // The receiver may be gone; the fault happens all the same.
+        // Inject the fault even if the receiver was dropped.
         let _ = news.send(FaultEvent::Begins { name: fault.name.clone(), at_second }).await;
         let result = (fault.run)().await.map_err(|error| format!("{error:#}"));
         let outcome = FaultOutcome { name: fault.name, at_second, begun: true, result };

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::event::{Action, Event};
 
-/// Customers remembered; those not seen for longest are forgotten.
+/// The maximum number of customer profiles. The least recently seen are evicted.
 const CUSTOMERS_MAX: usize = 200_000;
 
 /// Devices and countries remembered for each customer.
@@ -24,7 +24,7 @@ const BURST_MAX: usize = 16;
 /// The weight of the shop-wide prior in a customer's profile, in purchases.
 const PRIOR_PURCHASES: f64 = 2.0;
 
-/// Purchases before a new device or country means anything.
+/// The purchases that a customer needs before a new device or country counts as a signal.
 const ACQUAINTED: u32 = 2;
 
 /// Purchases needed before the shop-wide statistics are used for customers without a history.
@@ -32,7 +32,7 @@ const SHOP_ACQUAINTED: u32 = 30;
 
 const THRESHOLD: f64 = 2.5;
 
-/// How exact the times of the events are.
+/// The resolution of the event timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Times {
     /// To the minute or better.
@@ -45,7 +45,7 @@ pub enum Times {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Trace {
-    /// The amount is far above the customer's habit.
+    /// The amount is far above the customer's usual spending.
     LargeAmount,
     /// The customer never used this device.
     NewDevice,
@@ -62,11 +62,9 @@ pub enum Trace {
 /// A purchase that was flagged.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Alert {
-    /// Whose purchase.
     pub customer: String,
-    /// How much.
     pub amount: f64,
-    /// How suspicious; the threshold is 2.5.
+    /// The fraud score. The threshold is 2.5.
     pub score: f64,
     /// The signals that contributed to the score.
     pub traces: Vec<Trace>,
@@ -173,7 +171,7 @@ impl Detector {
         self.seen
     }
 
-    /// How often each trace contributed to a flag.
+    /// How often each signal contributed to a flag.
     pub fn traces(&self) -> &BTreeMap<Trace, u64> {
         &self.traces
     }

@@ -57,7 +57,7 @@ struct State<C> {
     assigned: [usize; MEMBERS],
 }
 
-/// What a group did.
+/// The results of one consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct GroupReport {
     /// The group's id.

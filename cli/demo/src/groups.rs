@@ -17,7 +17,7 @@ use crate::recommendations::Recommendations;
 use crate::sales::SalesDesk;
 use crate::verdict::FlaggedPurchases;
 
-/// How long the shop waits for its groups before it opens.
+/// How long to wait for the groups to join before producing.
 const JOIN_LIMIT: Duration = Duration::from_secs(10);
 
 /// How long the groups may take to catch up.
@@ -26,7 +26,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 /// How many recent alerts are shown.
 const LAST_ALERTS: usize = 3;
 
-/// The detector, with what only the report needs: which events it flagged.
+/// The fraud detector, and the events that it flagged, for the report.
 pub(crate) struct FraudDesk {
     pub detector: Detector,
     flagged: Vec<u64>,
@@ -98,7 +98,7 @@ impl Groups {
 
     /// Waits until all partitions are assigned in every group, so that the display has data from the start.
     ///
-    /// A group that takes longer reads from the beginning all the same.
+    /// A group that joins later misses nothing, because it reads from the beginning.
     pub(crate) async fn wait_until_joined(&self, partitions: &Partitions) {
         let count = |topics: &[Topic]| -> usize {
             topics.iter().map(|topic| partitions.0[topic.index()] as usize).sum()

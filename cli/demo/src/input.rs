@@ -24,24 +24,24 @@ use formats::Formats;
 use rows::{Layout, Row, Rows};
 use times::ParsedTime;
 
-/// Lines of one order at most; a longer one is cut into several purchases.
+/// The maximum number of items per purchase. A larger order is split.
 const ITEMS_MAX: usize = 1000;
 
 /// Why a file cannot be replayed.
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
-    /// The file cannot be opened or read: check its name and rights.
+    /// The file cannot be opened or read: check its path and permissions.
     #[error("cannot read {path}: {source}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// The `--map` option is malformed: write it as the message says.
     #[error("--map {given}: {problem}")]
     Map {
-        /// What was given.
+        /// The option's value.
         given: String,
         /// What is wrong with it, and what would be right.
         problem: String,
@@ -54,9 +54,9 @@ pub enum InputError {
     NoColumn {
         /// The file.
         path: PathBuf,
-        /// What is missing.
+        /// The field that has no column.
         role: Role,
-        /// The columns that are there.
+        /// The available columns.
         found: String,
     },
     /// A row is malformed: correct or remove it.
@@ -74,7 +74,7 @@ pub enum InputError {
     Empty {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         why: String,
     },
 }
@@ -84,9 +84,9 @@ pub enum InputError {
 pub struct Hints<'a> {
     /// `customer=COLUMN,time=COLUMN,...`
     pub map: Option<&'a str>,
-    /// Of all number columns.
+    /// The decimal mark of all numeric columns.
     pub decimal_mark: Option<DecimalMark>,
-    /// Of dates that end with the year.
+    /// The day and month order of dates that end with the year.
     pub date_order: Option<DateOrder>,
 }
 
@@ -97,7 +97,7 @@ pub struct Plan {
     layout: Layout,
     columns: Columns,
     formats: Formats,
-    /// What was found, and what was decided about it.
+    /// The file's statistics and detected formats.
     pub summary: Summary,
 }
 
@@ -106,7 +106,7 @@ pub struct Plan {
 pub struct Summary {
     /// Rows with a sale.
     pub rows: u64,
-    /// Purchases that they make.
+    /// The purchases that those rows are grouped into.
     pub purchases: u64,
     /// Returns (rows whose quantity or amount is not positive), which are skipped.
     pub returns: u64,
@@ -114,11 +114,11 @@ pub struct Summary {
     pub no_products: bool,
     /// Rows without a product in a file that has a column for it. They are left out.
     pub without_product: u64,
-    /// Rows without a customer, who become one guest for each order.
+    /// Rows without a customer. Each such order gets its own guest customer.
     pub guests: u64,
-    /// Which column is what.
+    /// A description of the column mapping.
     pub columns: String,
-    /// Times have no hours.
+    /// Whether the timestamps are dates without a time of day.
     pub days_only: bool,
     /// What was assumed about the encoding and the formats.
     pub remarks: Vec<String>,
@@ -186,7 +186,7 @@ fn row_error(path: &Path, line: u64, problem: String) -> InputError {
     InputError::Row { path: path.to_owned(), line, problem }
 }
 
-/// What makes rows belong together: the order, or else the customer and the time.
+/// The key that groups rows into a purchase: the order ID, or else the customer and the time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Order {
     Named(String),

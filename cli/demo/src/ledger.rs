@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::event::Topic;
 
-/// Events of one run at most; the ledger takes 24 bytes for each.
+/// The maximum number of events per run. Each takes 24 bytes in the ledger.
 pub(crate) const EVENTS_MAX: u64 = 20_000_000;
 
 const EXAMPLES_MAX: usize = 5;
@@ -62,7 +62,7 @@ pub(crate) struct Balance {
     /// Events without an acknowledgement, and how many of them the log has.
     pub unknown: u64,
     pub unknown_found: u64,
-    /// Acknowledged events that are in the log, but not where the acknowledgement said.
+    /// Acknowledged events that are in the log at a different offset than the acknowledged one.
     pub misplaced: u64,
     /// Records with this run's ID that the run never produced to that partition.
     pub foreign: u64,
@@ -70,7 +70,7 @@ pub(crate) struct Balance {
 }
 
 impl Ledger {
-    /// Opens the next entry and returns its sequence number.
+    /// Adds an entry and returns its sequence number.
     pub(crate) fn open(&mut self, topic: Topic, partition: i32) -> u64 {
         self.entries.push(Entry {
             topic,
@@ -221,7 +221,7 @@ mod tests {
         RecordPosition { topic: Topic::Clicks, partition, offset }
     }
 
-    /// Three events acknowledged at offsets 0, 1 and 2 of one partition, one of unknown fate.
+    /// Three events acknowledged at offsets 0, 1 and 2 of one partition, and one with an unknown outcome.
     fn ledger() -> Ledger {
         let mut ledger = Ledger::default();
         for offset in 0..3 {

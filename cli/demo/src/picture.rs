@@ -1,4 +1,4 @@
-//! The shop at one moment, as its page shows it.
+//! A snapshot of the shop for the web page.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -21,7 +21,7 @@ pub struct Picture {
     pub open_seconds: u64,
     /// Events that the cluster acknowledged.
     pub acknowledged: u64,
-    /// Those of them that live analytics has read.
+    /// Acknowledged events that live analytics has consumed.
     pub read: u64,
     /// Acknowledged events that were missing when the consumer passed their offset.
     pub lost: u64,
@@ -40,7 +40,6 @@ pub struct Picture {
 /// Recommendations for one purchase.
 #[derive(Debug, Clone, Serialize)]
 pub struct Offers {
-    /// Who bought.
     pub customer: String,
     /// The product bought.
     pub product: String,

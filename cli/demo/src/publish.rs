@@ -91,7 +91,7 @@ pub(crate) fn producer_settings(settings: &client::Settings) -> BTreeMap<String,
 }
 
 impl Publishing {
-    /// Publishes until the source is empty, time is over or the shop is told to close.
+    /// Produces until the source is exhausted, the time limit is reached, or the run is cancelled.
     pub(crate) async fn run(self, mut source: Source) -> anyhow::Result<()> {
         // One producer per topic, as if each topic belonged to a separate service.
         let publishers = [self.publisher()?, self.publisher()?, self.publisher()?];

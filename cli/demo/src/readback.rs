@@ -1,7 +1,7 @@
-//! Counts, while the shop is open, how many acknowledged events its consumers have read. The page shows it.
+//! Counts the acknowledged events that consumers have read during the run, for the web page.
 //!
-//! An event is lost when a consumer has passed the offset that its acknowledgement named, and it was not there.
-//! The verdict does not depend on this: it comes from the verifying read of every partition at the end.
+//! An event counts as lost if a consumer passed its acknowledged offset without receiving it. The verdict does not use
+//! these counts: it comes from the final verifying read of every partition.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! Recommendations: what is bought together more often than chance would have it.
+//! Recommends products that are bought together more often than expected by chance.
 //!
 //! The lift of a pair is how many times more often both are in one purchase than if customers chose
 //! independently: `purchases(a and b) * purchases / (purchases(a) * purchases(b))`.
@@ -60,7 +60,6 @@ pub struct Offer {
 /// A product and what to offer with it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ProductOffers {
-    /// The product.
     pub product: String,
     /// The best offers, by lift.
     pub offers: Vec<Offer>,
@@ -77,7 +76,7 @@ pub struct RecommendationsReport {
     pub top: Vec<Pair>,
     /// For the products bought most often: what to offer with them.
     pub bought_together: Vec<ProductOffers>,
-    /// By how much counts of pairs may be too low because rare ones were forgotten.
+    /// The maximum undercount of a pair, caused by evicting rare pairs.
     pub count_error_max: u64,
 }
 
@@ -109,7 +108,7 @@ impl Recommendations {
         }
     }
 
-    /// The number of a product; none for new ones once there are too many.
+    /// Interns a product name. `None` for a new product once the table is full.
     fn number(&mut self, product: &str) -> Option<u32> {
         if let Some(number) = self.numbers.get(product) {
             return Some(*number);

@@ -25,7 +25,7 @@ pub enum Verdict {
     Unknown,
 }
 
-/// A fault and what it cost.
+/// A fault and its effect on writes.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct FaultReport {
     /// Its name.
@@ -60,14 +60,13 @@ pub struct FraudReport {
     pub frauds: Option<u64>,
     /// Recall by fraud pattern; null for unlabelled input.
     pub recall_by_pattern: Option<BTreeMap<Pattern, f64>>,
-    /// How often each trace contributed to a flag.
+    /// How often each signal contributed to a flag.
     pub traces: BTreeMap<Trace, u64>,
 }
 
-/// Everything about a run.
+/// The results of a run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// How it ended.
     pub verdict: Verdict,
     /// Why it did not pass; empty if it did.
     pub reasons: Vec<String>,
@@ -89,13 +88,10 @@ pub struct Report {
     pub faults: Vec<FaultReport>,
     /// The three groups.
     pub groups: Vec<GroupReport>,
-    /// Live analytics.
     pub analytics: AnalyticsReport,
-    /// Bought together.
     pub recommendations: RecommendationsReport,
-    /// Fraud detection.
     pub fraud: FraudReport,
-    /// The settings of the producers, which every gap depends on.
+    /// The producer settings, which affect the write gaps.
     pub client: BTreeMap<String, String>,
     /// Additional notes.
     pub remarks: Vec<String>,

@@ -44,7 +44,7 @@ const ENDLESS_SECONDS: u64 = 300;
 /// A file replay lasts at least this multiple of the last fault's start time.
 const AFTER_LAST_FAULT: f64 = 1.3;
 
-/// The shop stays open for at least this time after its last fault has ended, to show whether it has recovered.
+/// The minimum run time after the last fault has ended, to show whether writes recover.
 const OPEN_AFTER_FAULTS: Duration = Duration::from_secs(1);
 
 /// How long the verifying read may take.
@@ -64,17 +64,17 @@ pub struct Options {
     pub input: Option<input::Plan>,
     /// The random seed of the shoppers.
     pub seed: u64,
-    /// Events a second.
+    /// Events per second.
     pub rate: u32,
     /// The cluster's broker session timeout, which also bounds the clients' request timeout.
     pub session_timeout_ms: u32,
-    /// Closes the shop early when it completes; everything is still verified.
+    /// Ends the run early when it completes. Verification still runs.
     pub cancelled: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// An optional callback that receives a snapshot of the shop every second.
     pub onlooker: Option<Box<dyn Fn(Picture) + Send>>,
 }
 
-/// Opens the shop, lets the faults happen, closes it, verifies, and reports.
+/// Runs the workload and the faults, verifies the logs, and returns the report.
 ///
 /// Fails only if the run cannot be carried out, for example because the cluster is unreachable or a topic cannot be
 /// created. Later failures are in the report.
@@ -109,7 +109,7 @@ pub async fn run(
     Ok(shop.report(day, &groups, reports, unread))
 }
 
-/// Events a second: as asked, or slower where a file would be over before the last fault is.
+/// The requested event rate, lowered if a file replay would otherwise end before the last fault.
 fn pace(options: &Options, faults: &[FaultAction]) -> f64 {
     let rate = f64::from(options.rate);
     let last_fault = faults.iter().map(|fault| fault.at_second).fold(0.0, f64::max);
@@ -139,7 +139,7 @@ struct Shop {
     run: String,
     clock: RunClock,
     partitions: Partitions,
-    /// Where the run begins in each topic.
+    /// Each partition's offset at the start of the run, by topic.
     first_offsets: [BTreeMap<i32, i64>; 3],
     ledger: Arc<Mutex<Ledger>>,
     readback: Arc<Mutex<Readback>>,
@@ -249,7 +249,7 @@ impl Shop {
         let mut publishing = tokio::spawn(publishing.run(source));
         let (news_sender, mut news) = mpsc::channel(16);
         let gaps = Arc::clone(&self.gaps);
-        // If this run is dropped, the set ends the faults with it.
+        // Dropping the run drops the `JoinSet`, which cancels the faults.
         let mut breaking = JoinSet::new();
         breaking.spawn(run_faults(
             faults,

@@ -14,7 +14,7 @@ use crate::readback::Readback;
 /// How many recent events are shown.
 const LAST_EVENTS: usize = 6;
 
-/// Something that a customer did, in words.
+/// A customer's action, formatted for display.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Happening {
     /// The customer ID.
@@ -25,7 +25,7 @@ pub struct Happening {
     pub what: String,
 }
 
-/// Live analytics, with what only the page needs.
+/// Live analytics, plus the state that only the web page needs.
 pub(crate) struct SalesDesk {
     pub analytics: Analytics,
     readback: Arc<Mutex<Readback>>,

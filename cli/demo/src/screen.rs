@@ -10,7 +10,7 @@ use crate::report::thousands;
 /// A progress event, displayed as one line.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Moment {
-    /// The shop opens on this cluster.
+    /// The run starts.
     Opens {
         /// The cluster.
         bootstrap: String,
@@ -25,7 +25,7 @@ pub enum Moment {
     FaultBegins {
         /// Its name.
         name: String,
-        /// Seconds since the opening.
+        /// Seconds since the run started.
         at_second: f64,
     },
     /// A fault has completed or failed.
@@ -35,9 +35,9 @@ pub enum Moment {
         /// The fault's description, or its error.
         outcome: Result<String, String>,
     },
-    /// Nothing more is published; the last acknowledgements are waited for.
+    /// Producing has ended, and the last acknowledgements are pending.
     Settling,
-    /// The groups read what is left.
+    /// The groups consume their remaining lag.
     CatchingUp,
     /// All partitions are read from where the run began.
     Verifying,
@@ -46,7 +46,7 @@ pub enum Moment {
 /// The state of the shop in one second.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Snapshot {
-    /// Seconds since the opening.
+    /// Seconds since the run started.
     pub second: u64,
     /// Events acknowledged in the last second.
     pub acknowledged_per_second: u64,

@@ -1,4 +1,4 @@
-//! From the evidence of a run to its report and verdict. Pure.
+//! Computes a run's report and verdict, without IO.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -85,7 +85,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// Gaps exist for the faults that were begun; the others have none.
+    /// Only faults that were started have a write gap.
     fn fault_reports(&self) -> Vec<FaultReport> {
         let mut gaps = self.gaps.iter();
         self.faults

@@ -86,7 +86,7 @@ enum EntityKind {
 #[derive(Debug, Serialize)]
 struct Setting {
     key: String,
-    /// `None`: secret, or without a value.
+    /// `None` if the value is sensitive or unset.
     value: Option<String>,
     source: &'static str,
     read_only: bool,
@@ -220,7 +220,7 @@ struct Explanation {
     valid: String,
     update: &'static str,
     doc: &'static str,
-    /// For keys of topics: the keys of brokers that give the default.
+    /// For a topic config, the broker configs that supply its default.
     defaults_from: &'static [&'static str],
     used: bool,
 }
@@ -240,7 +240,7 @@ impl Explain {
                 table
             })?);
         };
-        // One name may be a key of servers and of topics.
+        // A name may be both a server config and a topic config.
         let found: Vec<Explanation> =
             all_keys().filter(|key| key.name == name).map(explain).collect();
         if found.is_empty() {

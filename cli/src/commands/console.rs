@@ -21,7 +21,7 @@ const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" }
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// The rate samples that a snapshot waits for. The first may cover a time before monitoring began.
 const RATES_MIN: usize = 2;
-/// Columns and rows of a terminal that does not tell its size.
+/// Columns and rows of a terminal that does not report its size.
 const SCREEN_DEFAULT: (usize, usize) = (120, 1000);
 
 /// Start the web console for a cluster
@@ -166,7 +166,8 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
     }
 }
 
-/// A snapshot needs the verdict. It waits for rates only while nothing fails, because a server may hang.
+/// Whether the view is complete enough to print. It needs the health verdict, and also rates unless the cluster is
+/// failing or a broker hangs.
 fn is_telling(view: &View) -> bool {
     let is_known = |status: &cluster::Status| {
         let hangs = status.brokers.iter().any(|it| it.contact == cluster::Contact::Silent);

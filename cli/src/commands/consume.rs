@@ -97,7 +97,7 @@ impl Consume {
         let search =
             tokio::time::timeout(OPEN_TRANSACTIONS_TIMEOUT, self.past_the_end(common, &starts));
         let ended = tokio::select! {
-            // After a failure, the consumer waits for the transactions to end.
+            // If the search fails, the consumer waits for the open transactions to end.
             ended = search => ended.ok().and_then(Result::ok).unwrap_or_default(),
             () = interrupts.next() => return Ok(()),
         };
@@ -140,7 +140,7 @@ impl Consume {
         printed
     }
 
-    /// Where to start in each partition that is to be read; an error where there is no such topic.
+    /// The start offset of each selected partition. Fails if the topic does not exist.
     async fn starts(&self, client: &mut Client, output: &Output) -> Result<BTreeMap<i32, Offset>> {
         let metadata = self.metadata(client).await?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -243,7 +243,7 @@ impl Consume {
             .collect())
     }
 
-    /// The partitions that are to be read; an error where there is no such topic.
+    /// The metadata of the selected partitions. Fails if the topic does not exist.
     async fn metadata(&self, client: &mut Client) -> Result<MetadataResponse> {
         let mut metadata = client.metadata(Some(std::slice::from_ref(&self.topic))).await?;
         let topic =
@@ -318,7 +318,7 @@ impl Consume {
             .context("cannot create the consumer")
     }
 
-    /// Prints until enough is read, or the end is reached. `read` counts the records.
+    /// Prints records until the limit or the end is reached. `read` counts them.
     async fn print(
         &self,
         consumer: &StreamConsumer<Tokens>,

@@ -230,8 +230,8 @@ async fn open_shop(options: Options, faults: Vec<FaultAction>, output: &Output) 
     demo::run(options, faults, show).await
 }
 
-/// What happens while the shop is open: the leader of a busy partition dies, then the active
-/// controller; both come back; then the mode is switched, and switched back.
+/// The demo's faults: kill a busy partition's leader, then the active controller, restart both, then switch the mode
+/// and switch back.
 fn faults(cluster: &LocalCluster, seconds: u64, output: &Output) -> Result<Vec<FaultAction>> {
     let dead: Arc<Mutex<Vec<ServerId>>> = Arc::default();
     let at = |share: f64| share * seconds as f64;

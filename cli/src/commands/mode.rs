@@ -143,7 +143,7 @@ struct Precondition {
     problem: Option<String>,
 }
 
-/// A switch that has happened.
+/// A completed switch.
 #[derive(Debug, Serialize)]
 pub(super) struct Switched {
     from: Mode,

@@ -254,7 +254,7 @@ fn summarize(report: &Report) -> String {
         false => format!("kept the store: {state}"),
     }];
     lines.extend(waiting_lines(&report.waiting, "waiting for the logs of"));
-    // The plan has said what to do about a topic that it omits.
+    // The plan already includes advice for omitted topics.
     let is_omitted =
         |it: &Waiting| report.omitted_topics.iter().any(|omitted| omitted.topic == it.topic);
     if !report.waiting.iter().all(is_omitted) {

@@ -68,7 +68,7 @@ impl Roll {
         let mut elected = 0;
         if !self.dry_run {
             let bootstrap = common.bootstrap()?;
-            // Maintenance that an operator has declared is theirs to end.
+            // If the operator has paused healing, leave it paused afterwards.
             let was_paused =
                 status.healing.is_some() && is_healing_paused(common, &bootstrap).await?;
             let pauses_healing = status.healing.is_some() && !was_paused;

@@ -268,7 +268,7 @@ fn parse_port(text: &str) -> Result<u16, String> {
 pub(crate) struct Interrupts {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
-    /// None after `nohup`: the program shall outlive its terminal.
+    /// `None` under `nohup`, so that the process outlives its terminal.
     hangup: Option<tokio::signal::unix::Signal>,
     has_arrived: Arc<AtomicBool>,
 }

@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many elections may interrupt one change of the voters.
 const ELECTIONS_MAX: usize = 5;
-/// A new voter first fetches all metadata.
+/// Long enough for a new voter to fetch all metadata.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 const NONE_ACTIVE: &str = "no controller is active; `janus status` shows the cause";
 
@@ -137,7 +137,7 @@ pub(super) struct Controllers {
     pub(super) cluster_id: String,
     credentials: Credentials,
     quorum: Quorum,
-    /// host:port of those that are known without asking any.
+    /// The `HOST:PORT` of the controllers that are known before any is queried.
     known: BTreeMap<i32, String>,
 }
 
@@ -197,7 +197,7 @@ impl Controllers {
         }
     }
 
-    /// Those of a cluster on this machine.
+    /// The controllers of a local cluster.
     pub(super) async fn of(cluster: &LocalCluster) -> Result<Self> {
         let state = cluster.state()?;
         let credentials = cluster.credentials(&state.cluster_id)?;
@@ -232,7 +232,7 @@ impl Controllers {
         self.quorum.active()
     }
 
-    /// The same for the crate `recovery`.
+    /// Converts to the type that the `recovery` crate uses.
     pub(super) fn cluster(&self) -> recovery::Cluster {
         let (cluster_id, credentials) = (self.cluster_id.clone(), self.credentials.clone());
         recovery::Cluster { cluster_id, credentials, controllers: self.endpoints() }
@@ -282,8 +282,8 @@ impl Controllers {
         }
     }
 
-    /// An election interrupts a change, which may have been committed all the same. It is then completed with the next
-    /// active controller.
+    /// An election may interrupt a change, whether or not it was committed. The next active controller is then asked to
+    /// complete it.
     async fn change(&self, common: &Common, id: i32, change: Change) -> Result<()> {
         let (mut result, mut epoch) = (self.request(id, change.clone()).await, self.view()?.epoch);
         for _ in 0..ELECTIONS_MAX {

@@ -1,34 +1,33 @@
-//! A breadth-first search over all states, and over all ways back to a good one.
+//! A breadth-first model checker. It checks the invariants, and that every state can reach a healthy one.
 
 use std::fmt::{Debug, Display};
 use std::hash::{Hash, Hasher};
 use std::time::Instant;
 
-/// A world that moves in steps.
+/// A state machine to explore.
 pub(crate) trait Model {
     type State: Copy + Eq + Hash + Debug;
     type Step: Copy + Display;
 
     fn initial(&self) -> Self::State;
-    /// Every step that is possible now, with where it leads. `Kind` says who is to blame for
-    /// it.
+    /// Passes each enabled step to `take`, with its kind and the resulting state.
     fn steps(&self, state: &Self::State, take: &mut dyn FnMut(Kind, Self::Step, Self::State));
-    /// The sentence that does not hold in this state.
+    /// The invariant that this state violates, if any.
     fn broken(&self, state: &Self::State) -> Option<&'static str>;
-    /// Where every state must be able to go without faults and without people.
+    /// Whether the state is healthy. Every state must be able to reach a healthy one without faults or operator
+    /// actions.
     fn good(&self, state: &Self::State) -> bool;
-    /// How far this state is: the newest generation that serves. Shows that a world is not
-    /// empty.
+    /// The newest serving generation. Shows that the exploration is not vacuous.
     fn reached(&self, state: &Self::State) -> u8;
-    /// One of all states that differ only in the names of processes.
+    /// The representative of all states that differ only in process IDs (symmetry reduction).
     fn canonical(&self, state: &Self::State) -> Self::State;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The program goes on by itself.
+    /// A step that the system takes by itself.
     Program,
-    /// A crash, an expired session, a person, a client: may never happen (again).
+    /// An external event that is not guaranteed to occur: a crash, a session expiry, or an operator or client action.
     Outside,
 }
 
@@ -46,7 +45,7 @@ struct Explored {
     verdict: Verdict,
 }
 
-/// States by number, found by hash.
+/// The visited states, numbered and indexed by hash.
 struct States<S> {
     all: Vec<S>,
     parents: Vec<u32>,
@@ -120,7 +119,7 @@ impl Hasher for Mixer {
 fn explore<M: Model>(model: &M, states_max: usize) -> Explored {
     let started = Instant::now();
     let mut states = States::new();
-    // The steps of the program alone, as (first of each state, all targets).
+    // The `Kind::Program` edges: each state's start index into `targets`, and the target states.
     let (mut first, mut targets) = (Vec::<u32>::new(), Vec::<u32>::new());
     let mut steps = 0;
     states.number(model.canonical(&model.initial()), FREE);
@@ -160,9 +159,9 @@ fn explore<M: Model>(model: &M, states_max: usize) -> Explored {
     done(&states, steps, Verdict::Holds)
 }
 
-/// The first state from which the program alone never reaches a good one.
+/// The first state that cannot reach a healthy one by `Kind::Program` steps alone.
 fn stuck<M: Model>(model: &M, all: &[M::State], first: &[u32], targets: &[u32]) -> Option<usize> {
-    // The same steps, backwards.
+    // Reverse the edges.
     let mut begin = vec![0u32; all.len() + 1];
     targets.iter().for_each(|target| begin[*target as usize + 1] += 1);
     (0..all.len()).for_each(|state| begin[state + 1] += begin[state]);
@@ -185,7 +184,7 @@ fn stuck<M: Model>(model: &M, all: &[M::State], first: &[u32], targets: &[u32]) 
     reached.iter().position(|reached| !reached)
 }
 
-/// The shortest way to a state. Names of processes stay what they are from line to line.
+/// The shortest trace to a state, with consistent process IDs across its steps.
 fn story<M: Model>(model: &M, states: &States<M::State>, to: usize) -> Vec<String> {
     let mut path = vec![to];
     while states.parents[*path.last().unwrap()] != FREE {
@@ -210,22 +209,22 @@ fn story<M: Model>(model: &M, states: &States<M::State>, to: usize) -> Vec<Strin
     story
 }
 
-/// States that fit into memory.
+/// The maximum number of states, to bound memory.
 const STATES_MAX: usize = 30_000_000;
 
-/// Runs worlds, prints a line for each, and remembers which were not as expected.
+/// Checks models, prints a line for each, and counts unexpected results.
 pub(crate) struct Report {
-    /// Larger worlds instead of the usual ones.
+    /// Use the larger configurations.
     pub(crate) deep: bool,
-    /// Print the way to every counterexample.
+    /// Print the trace of every counterexample.
     pub(crate) stories: bool,
-    /// Only worlds whose line contains this.
+    /// Check only the models whose name contains this text.
     pub(crate) only: String,
     pub(crate) surprises: u32,
 }
 
 impl Report {
-    /// `expected`: how the broken sentence begins, or nothing where all must hold.
+    /// `expected` is a prefix of the expected violation, or empty if all invariants must hold.
     pub(crate) fn one<M: Model>(&mut self, kind: &str, name: &str, expected: &str, model: &M) {
         let name = format!("{kind}: {name}");
         if !name.contains(&self.only) {

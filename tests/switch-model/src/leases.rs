@@ -1,10 +1,8 @@
-//! Two brokers, the clock, and who vouches for whom while the active controller changes its
-//! store.
+//! Models the leases of two brokers during a mode switch.
 //!
-//! `A` leads the store that is left, `T` the one that is taken. A lease and a session last
-//! three ticks, counted from the same heartbeat. What may go wrong: T gives the partitions of a
-//! broker to others while that broker still believes in its lease, and acknowledges records
-//! that nobody else has.
+//! Controller `A` leads the source store, and `T` the target store. A lease and a session both last three ticks from
+//! the same heartbeat. The hazard is that T moves leadership off a broker that still considers its lease valid, and so
+//! acknowledges records that no other replica has.
 
 use std::fmt;
 
@@ -16,22 +14,22 @@ const FULL: u8 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Stage {
-    /// A serves; the copy goes on.
+    /// A is active while the metadata is copied.
     Serving,
-    /// A does not decide.
+    /// A has frozen metadata changes.
     Frozen,
     /// A has sent the record of the commit point.
     Sent,
-    /// The source holds the record.
+    /// The source store has committed that record.
     Left,
-    /// T serves.
+    /// T is active.
     Taken,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Fenced {
     No,
-    /// It is decided; the broker has not heard of it.
+    /// The broker is fenced, but does not know it yet.
     Unheard,
     Heard,
 }
@@ -39,19 +37,18 @@ enum Fenced {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Broker {
     follows_t: bool,
-    /// What remains of the lease by heartbeats, as the broker counts.
+    /// The ticks left on the heartbeat lease, as the broker counts them.
     beats: u8,
-    /// What remains of the lease by the ensemble, as the broker counts; and whether its znode
-    /// exists.
+    /// The ticks left on the ZooKeeper lease, as the broker counts them.
     ensemble: u8,
     znode: bool,
     cut_off: bool,
     /// Whether the lease needs the ensemble, too.
     needs_ensemble: bool,
-    /// The lease ran out. An answer alone does not bring it back, only one with all the news.
+    /// The lease expired. A heartbeat response restores it only if the broker's metadata is up to date.
     lapsed: bool,
     fenced: Fenced,
-    /// What remains of its session with the active controller, and whether T has heard it.
+    /// The ticks left in its session with the active controller. `heard` is set once T has received its heartbeat.
     session: u8,
     heard: bool,
 }
@@ -59,29 +56,28 @@ struct Broker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct World {
     stage: Stage,
-    /// A has not learned what became of its record.
+    /// A does not know yet whether its record was committed.
     a_waits: bool,
     brokers: [Broker; BROKERS],
     faults_left: u8,
-    /// Ticks in which a broker found nobody to ask.
+    /// Ticks in which a broker had no responding controller.
     gap: u8,
 }
 
 #[derive(Clone, Copy)]
 struct Rules {
-    /// A vouches for nobody from the moment when it sends the record until it knows the
-    /// outcome.
+    /// A renews no leases between sending the record and learning the outcome.
     a_falls_silent: bool,
-    /// T counts the znode of a broker only once it has heard that broker, which then counts it
-    /// too.
+    /// T requires a broker's znode only after that broker's first heartbeat, by which time the broker's lease depends
+    /// on it too.
     t_hears_first: bool,
-    /// T gives everybody a whole session.
+    /// T starts every broker with a full session timeout.
     fresh_sessions: bool,
     /// A waits until all znodes exist.
     waits_for_znodes: bool,
-    /// Brokers keep count of a lease that does not count yet.
+    /// Brokers track the ZooKeeper lease before it is required.
     counts_early: bool,
-    /// A lease that begins to count while it does not hold is a lease that ran out.
+    /// A lease that is invalid when it becomes required counts as expired.
     new_need_lapses: bool,
 }
 
@@ -139,7 +135,7 @@ impl Leases {
         if broker.follows_t { world.stage == Stage::Taken } else { self.a_answers(world) }
     }
 
-    /// Whether the active controller wants znodes.
+    /// Whether the active controller requires broker znodes.
     fn counts_znodes(&self, world: &World) -> bool {
         self.to_ensemble == (world.stage == Stage::Taken)
     }
@@ -201,7 +197,7 @@ impl Model for Leases {
             go(Kind::Program, "A learns that it is over", 0, staged(world.stage, false));
         }
 
-        // Time. In calm weather nobody misses a heartbeat that he can send.
+        // Advance the clock. With `calm`, no broker misses a heartbeat that a controller would respond to.
         let asked = |it: &Broker| !self.is_answered(world, it) || it.beats == FULL;
         let gap = world.brokers.iter().any(|it| !self.is_answered(world, it));
         if !self.calm || (world.brokers.iter().all(asked) && (!gap || world.gap == 0)) {
@@ -226,8 +222,7 @@ impl Model for Leases {
             };
             let active = it.follows_t == (world.stage == Stage::Taken);
 
-            // An answer names the newest decision of who answers. A that was replaced knows of
-            // none.
+            // A heartbeat response identifies the responder's latest change. A deposed A does not know of T's changes.
             if self.is_answered(world, it) {
                 let next = with(&|it| {
                     it.beats = FULL;
@@ -250,7 +245,8 @@ impl Model for Leases {
                 go(Kind::Program, "{b} finds T", b, next);
             }
 
-            // The ensemble: wanted from step 3 on, or all the time.
+            // The broker's ZooKeeper session, needed from step 3 of a switch to ZooKeeper, and throughout a switch to
+            // raft.
             if !it.cut_off && (!it.znode || it.ensemble < FULL) {
                 let next = with(&|it| (it.znode, it.ensemble) = (true, FULL));
                 go(Kind::Program, "the ensemble answers {b}", b, next);
@@ -271,7 +267,7 @@ impl Model for Leases {
                 go(Kind::Program, "the znode of {b} expires", b, with(&|it| it.znode = false));
             }
 
-            // What the active controller decides about the broker.
+            // The active controller fences or unfences the broker.
             let decides = matches!(world.stage, Stage::Serving | Stage::Taken);
             let counts = self.counts_znodes(world)
                 && (world.stage != Stage::Taken || it.heard || !rules.t_hears_first);

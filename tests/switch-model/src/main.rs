@@ -1,30 +1,28 @@
-//! Does the live switch between ZooKeeper and raft hold? Its steps in every order.
+//! Model-checks the live switch between ZooKeeper and raft, over every interleaving of its steps.
 //!
-//! Two small worlds are explored breadth first until nothing new turns up:
+//! Two small models are explored exhaustively, breadth first:
 //!
-//! - `switch`: three controllers, an ensemble, raft groups, brokers that follow. Who may commit, is
-//!   anything lost, and does the program always come back by itself to one active controller.
-//! - `leases`: two brokers and the clock. Does a broker ever believe in its lease after its
-//!   partitions were given to others, and does a healthy one notice the switch at all.
+//! - `switch`: three controllers, an ensemble, raft groups and brokers. Checks that only the active controller
+//!   commits, that no change is lost, and that the system can always converge to one active controller.
+//! - `leases`: two brokers and a clock. Checks that no broker relies on its lease after losing leadership, and that
+//!   the switch does not affect healthy brokers.
 //!
-//! A store is one object here: raft and ZooKeeper are trusted to be linearizable, with one leader a
-//! term. Everything that a switch adds is a step of its own, and any process may stop between two
-//! steps, for a moment, until somebody starts it, or for ever. What the controllers decide is asked of
-//! `metadata::switch`, which the real ones run.
+//! Each store is a single object: raft and ZooKeeper are assumed to be linearizable, with one leader per term. Every
+//! action of a switch is a separate step. Between any two steps, a process may pause, crash and restart, or fail
+//! permanently. The controllers' decisions come from the production code in `metadata::switch`.
 //!
-//! What is looked for:
+//! The violations that are checked for:
 //!
-//! - I1 two stores, two epochs or a left store accept changes
-//! - I2 an accepted change is missing, or half a copy serves
-//! - I3 a broker takes older metadata after newer
-//! - P  (I4) a state without a way, for the program alone, to one active controller that all follow
+//! - I1 two stores, two epochs or a superseded store accept changes
+//! - I2 an accepted change is missing, or a partial copy serves
+//! - I3 a broker applies older metadata after newer
+//! - P  (I4) a state from which the system cannot converge by itself to one active controller
 //! - I5 an abort is accepted after the commit point
-//! - I6 a lease is believed in after the broker was fenced, or lost without need
+//! - I6 a fenced broker still relies on its lease, or a healthy broker loses it
 //!
-//! `cargo run --release -p switch-model` prints a line for each world: the rules, which must hold, then
-//! mutants with one rule less, which must be caught (where one is not, the rule is a second belt, and the
-//! line says `holds`). `-- --stories` tells how every counterexample comes about, `-- --deep` takes larger
-//! worlds, any other word selects the lines that contain it.
+//! `cargo run --release -p switch-model` prints a line for each configuration: first with all rules, which must hold,
+//! then for mutants that drop one rule and must be caught. A mutant of a redundant rule prints `holds`. `-- --stories`
+//! prints counterexample traces, `-- --deep` uses larger bounds, and any other argument filters by name.
 
 mod explorer;
 mod leases;

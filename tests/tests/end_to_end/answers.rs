@@ -1,5 +1,4 @@
-//! Answers that clients and tools compare with those of Apache Kafka 4.3, field by field, and what the
-//! controllers' logs say of who asked.
+//! Response fields that clients and tools expect to match Apache Kafka 4.3, and the requester in the controllers' logs.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -33,7 +32,7 @@ pub(crate) fn answers_are_those_of_kafka(cluster: &Cluster) {
     only_coordinators_write_to_internal_topics(cluster, broker);
 }
 
-/// A reader that is behind, and asks for more bytes at least than it lets a partition bring.
+/// A lagging consumer whose `min_bytes` exceeds its `partition_max_bytes`.
 fn nobody_waits_for_more_than_an_answer_takes(broker: &mut TcpStream) {
     for _ in 0..10 {
         let mut batch = BatchBuilder::new(0);
@@ -59,7 +58,7 @@ fn nobody_waits_for_more_than_an_answer_takes(broker: &mut TcpStream) {
     assert!((1..=400).contains(&records.len()), "{} bytes", records.len());
 }
 
-/// The next coordinator would believe what a client wrote there.
+/// The next coordinator would load a client's records as its own state.
 fn only_coordinators_write_to_internal_topics(cluster: &Cluster, broker: &mut TcpStream) {
     cluster.janus("consume latest --group readers --from-beginning --max 1").success();
     let mut batch = BatchBuilder::new(0);

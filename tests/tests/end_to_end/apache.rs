@@ -1,5 +1,5 @@
-//! Apache Kafka beside Janus. The way back: version 3.9.1, the last one with ZooKeeper, goes on with the ensemble and
-//! the folders of a Janus cluster; `docs/operations/migrate-to-kafka.md` tells people how. And `janus console` of a cluster of its own.
+//! Tests with Apache Kafka. Version 3.9.1, the last with ZooKeeper, takes over the ensemble and log directories of a
+//! Janus cluster, as in `docs/operations/migrate-to-kafka.md`. `janus console` shows a Kafka cluster.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -37,7 +37,7 @@ pub(crate) fn small(release: KafkaRelease) -> KafkaOptions {
     options
 }
 
-/// `JANUS_PICTURES` names a folder for pictures of every view, for people's eyes.
+/// If `JANUS_PICTURES` names a directory, a screenshot of every view is saved there.
 #[test]
 fn the_page_shows_a_cluster_of_apache_kafka() {
     let folder = tempfile::tempdir().unwrap();
@@ -130,7 +130,7 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
         cluster
             .janus(&format!("consume orders --group billing --from-beginning --max {RECORDS}"))
             .success();
-        // A partition that nobody leads in the end, and one death without a farewell.
+        // Include an unclean shutdown. Stopping all brokers below also leaves partitions without a leader.
         cluster.kill("broker 1");
         cluster.wait_for_status("the others lead", |status| status["offline"] == 0);
         cluster.json("start broker 1");
@@ -177,7 +177,7 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
             eventually("Kafka leads every partition, and all replicas are in sync", || {
                 let status = ask("status");
                 let healthy = status["offline"] == 0 && status["under_replicated"] == 0;
-                // Brokers know of no topic until the controller has told them.
+                // Brokers list no topics until the controller has sent them metadata.
                 (healthy && status["partitions"] == 6 + 3 + 50).then_some(status)
             });
         // A Janus controller that is started by mistake must not wait for Kafka's to fail.

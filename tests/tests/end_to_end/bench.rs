@@ -1,4 +1,4 @@
-//! `janus bench`: what it measures can be read by scripts, and nothing of it stays behind.
+//! `janus bench` produces machine-readable results and cleans up after itself.
 
 use serde_json::Value;
 use tests::{Mode, janus};

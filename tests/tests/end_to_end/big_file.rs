@@ -1,4 +1,4 @@
-//! A real text of a million lines goes in and comes out byte for byte, while leaders are killed.
+//! Produces up to a million lines of real text while leaders are killed, and consumes them byte for byte.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -17,8 +17,7 @@ fn lines_come_out_as_they_went_in_although_leaders_die() {
     let text = text();
     with_cluster(&[], |cluster| {
         cluster.create_topic("text", PARTITIONS, &[]);
-        // kcat holds at most 100,000 records: when it has taken a third of the text, some of it is
-        // written and some is on its way.
+        // kcat buffers at most 100,000 records, so after a third of the text some are written and some are in flight.
         let mut producer = cluster
             .kcat(
                 "-P -E -t text -X acks=all -X enable.idempotence=true -X socket.timeout.ms=3000 \
@@ -66,7 +65,7 @@ fn lines_come_out_as_they_went_in_although_leaders_die() {
     });
 }
 
-/// The documentation of this machine, numbered line by line, and again from its beginning if need be.
+/// Numbered lines from this machine's documentation files, repeated as needed.
 fn text() -> String {
     let mut files = Vec::new();
     for folder in ["/usr/share/common-licenses", "/usr/share/doc", "/usr/share/perl"] {
@@ -77,7 +76,7 @@ fn text() -> String {
         .iter()
         .filter_map(|path| std::fs::read_to_string(path).ok())
         .flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>())
-        // A line is a record here, and kcat cuts records only at line feeds.
+        // A line is a record here, and kcat splits records only at line feeds.
         .filter(|line| !line.contains(['\r', '\0']) && line.len() < 10_000)
         .take(line_count())
         .collect();

@@ -4,7 +4,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tests::{Cluster, Mode, with_cluster, with_cluster_in};
 
-/// What a value of the contract's JSON must be.
+/// A type check for a JSON value.
 type Kind = fn(&Value) -> bool;
 
 /// Fails unless the document has these keys, each with a value of its type.
@@ -37,7 +37,7 @@ fn status_says_how_the_cluster_is() {
                 ("under_replicated", |count| count == 0),
                 ("offline", |count| count == 0),
                 ("health", |health| health == "healthy"),
-                // The disk of this machine may be nearly full, which harms nobody yet.
+                // The test machine's disk may be nearly full, which is only a notice.
                 ("problems", |problems| {
                     let mut problems = problems.as_array().unwrap().iter();
                     problems.all(|it| it.as_str().unwrap().starts_with("a disk of broker"))

@@ -1,6 +1,6 @@
-//! Servers refuse a wrong configuration before they do anything, and take what `janus up` writes.
+//! Servers reject an invalid configuration at startup, and accept the one that `janus up` writes.
 //!
-//! The kinds of mistakes are in `config/tests/mistakes.rs`; here are the binaries around them.
+//! `config/tests/mistakes.rs` covers the individual config errors. These tests cover the binaries.
 
 use std::path::{Path, PathBuf};
 
@@ -82,7 +82,7 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
         );
         assert!(!data.exists(), "a server that refuses its configuration made a directory");
     }
-    // What is wrong with a secret is known only when it is read.
+    // An invalid secret is detected only when its file is read.
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "short").unwrap();
     for (role, right) in [(Role::Broker, &broker), (Role::Controller, &controller)] {
@@ -106,7 +106,7 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
     }
 }
 
-/// Every server.properties below a folder.
+/// Every server.properties below a directory.
 fn properties(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let (folders, files): (Vec<_>, Vec<_>) = entries.partition(|path| path.is_dir());

@@ -1,4 +1,4 @@
-//! `janus console` in a real browser: what people see when a cluster is broken before their eyes.
+//! Tests `janus console` in a real browser while faults are injected.
 
 use std::time::Instant;
 
@@ -12,10 +12,10 @@ use crate::console_fields::{
     check_chart_labels, check_download, check_parsers, check_start_fields,
 };
 
-/// What the page says.
+/// An expression for the page's text.
 pub(crate) const TEXT: &str = "document.getElementById('main').textContent";
 
-/// Serves the page of a cluster; the process, and the address.
+/// Starts the console, and returns its process and URL.
 pub(crate) fn console(cluster: &Cluster, words: &str) -> (Background, String) {
     start_console(cluster.janus(&format!("console {words}")))
 }
@@ -77,7 +77,7 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
         let (_console, url) = console(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&url);
         browser.wait_for("everything is well", &contains("All replicas are in sync"));
-        // A page that loads again forgets this.
+        // A reload would clear this flag.
         browser.evaluate("(window.isTheSame = true)");
         let killed = Instant::now();
         browser.click(&format!("[aria-label='Kill broker {leader}']"));
@@ -138,7 +138,7 @@ pub(crate) fn a_record_is_found_and_what_it_holds_is_text(cluster: &Cluster) {
     assert_eq!(shown, hostile);
     assert_eq!(browser.evaluate("document.querySelectorAll('main script, main img').length"), 0);
     assert_eq!(browser.evaluate("window.isHacked ?? null"), Value::Null);
-    // It has an address.
+    // The record has its own URL.
     let address = browser.evaluate("location.href");
     browser.go("about:blank");
     browser.go(address.as_str().unwrap());
@@ -202,7 +202,7 @@ pub(crate) fn foreign_pages_and_uninvited_changes_are_refused(cluster: &Cluster)
     let change = r#"{"change": "delete_topic", "name": "orders"}"#;
     let (status, answer) = http(&host, "POST", "/change", &[], change);
     assert!(status == 422 && answer.contains("--allow-changes"), "{answer}");
-    // Whoever comes from another machine needs the token.
+    // A console that listens on all interfaces requires the token.
     let (_open, url) = console(cluster, "--port 0 --listen 0.0.0.0");
     let (place, token) = url.trim_start_matches("http://").split_once("/?token=").unwrap();
     let place = format!("127.0.0.1:{}", place.rsplit(':').next().unwrap());

@@ -106,7 +106,7 @@ pub(crate) fn check_download(browser: &Browser, cluster: &Cluster, url: &str) {
     cluster.janus("produce documents").input(format!("short\n{value}\n")).success();
     browser.go(&format!("{url}#topic/documents"));
     browser.wait_for("both records", &contains("2 records"));
-    // Keeps the file in the page.
+    // Capture the download in the page instead of saving it.
     browser.evaluate("void (URL.createObjectURL = blob => (window.saved = blob, ''))");
     browser.evaluate("void (HTMLAnchorElement.prototype.click = () => {})");
     browser.click(".under button:last-child");

@@ -1,5 +1,5 @@
-//! `janus console` with a great deal to show, what that costs, and pictures of every view. It takes minutes and prints
-//! figures, so it belongs to `make soak`.
+//! Measures the cost of `janus console` on a large cluster, and takes screenshots of every view. It takes minutes and
+//! prints measurements, so it runs under `make soak`.
 
 use std::fs;
 use std::io::{BufWriter, Write};
@@ -18,7 +18,7 @@ const TOPICS: u32 = 1000;
 const PARTITIONS: i32 = 10;
 /// For how long the CPU time of the servers is measured.
 const MEASURED: Duration = Duration::from_secs(30);
-/// How many pixels wide the screens are: that of a computer, and that of a telephone.
+/// The viewport widths of a desktop and a phone, in pixels.
 const WIDTHS: [u32; 2] = [1280, 360];
 
 /// The CPU time that processes have used since they started, in hundredths of a second.
@@ -106,7 +106,7 @@ fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
     });
 }
 
-/// `JANUS_PICTURES` names the folder for the pictures.
+/// `JANUS_PICTURES` names the directory for the screenshots.
 #[test]
 #[ignore = "for people's eyes"]
 fn pictures_of_every_view() {
@@ -134,7 +134,7 @@ fn pictures_of_every_view() {
     });
 }
 
-/// Opens a view, and takes pictures of it where there is a folder for them.
+/// Opens a view, and saves screenshots if `folder` is set.
 pub(crate) fn look_at(browser: &Browser, url: &str, view: &str, folder: Option<&Path>) {
     browser.go(&format!("{url}#{view}"));
     browser.wait_for("the view", "!document.querySelector('main [aria-busy=true]')");

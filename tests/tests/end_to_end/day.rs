@@ -1,5 +1,4 @@
-//! A day with a cluster: all that whoever operates one does, with `janus` alone, and an answer to "how is it?"
-//! after each step.
+//! Routine cluster operations with `janus` alone, with a status check after each step.
 
 use serde_json::{Value, json};
 use tests::{Cluster, eventually, with_cluster};
@@ -20,7 +19,7 @@ fn healthy(cluster: &Cluster) -> Value {
     cluster.wait_for_status("all is well", |status| status["health"] == "healthy")
 }
 
-/// The status once it has a problem that begins so.
+/// Waits for a status with a problem that starts with `begin`.
 fn problem(cluster: &Cluster, begin: &str) -> Value {
     cluster.wait_for_status(begin, |status| {
         let problems = status["problems"].as_array().unwrap().iter();
@@ -49,7 +48,7 @@ fn a_day_with_it() {
             assert!(!partition["replicas"].as_array().unwrap().contains(&json!(1)), "{partition}");
         }
 
-        // The offsets of the group are still there.
+        // Broker 1 still has replicas of `__consumer_offsets`.
         let refused = cluster.janus("brokers remove 1").run().failure(1);
         assert!(refused.contains("janus brokers drain 1"), "{refused}");
         let mistyped = cluster.janus("brokers drain 11").run().failure(1);

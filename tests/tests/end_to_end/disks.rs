@@ -1,10 +1,10 @@
-//! Bad disks: full, slow, unwritable, unreadable, damaged, of somebody else.
+//! Disk faults: full, slow, read-only, unreadable, corrupt, or belonging to another server.
 //!
-//! What is asked: a clear error that names the file, nothing wrong is served, nothing acknowledged is
-//! lost, the rest goes on, and all heals when space or a replica is back.
+//! The error must name the file, no corrupt data may be served, and no acknowledged record may be lost. Everything else
+//! must stay available, and the cluster must recover once space or a replica is back.
 //!
-//! Disks are small file systems in memory, mounted over a broker's directory: these tests need root.
-//! A slow one is the library `disk-faults`, loaded before the C library.
+//! Each disk is a small tmpfs mounted over a broker's directory, so these tests need root. Slow disks are simulated by
+//! preloading the `disk-faults` library.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -23,19 +23,19 @@ use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire;
 use crate::zombies::{answer_of, one_record};
 
-/// More than the records of a test, and less than filling it takes long.
+/// Large enough for a test's records, and small enough to fill quickly.
 const DISK_MEGABYTES: usize = 128;
 
-/// The name of a broker's second log directory, beside its first.
+/// The name of a broker's second log directory, a sibling of its first.
 pub(crate) const SECOND_DIRECTORY: &str = "second";
 
-/// A file system that is mounted for as long as this lives.
+/// A file system that is unmounted on drop.
 pub(crate) struct Mount {
     directory: PathBuf,
 }
 
 impl Mount {
-    /// An empty one over `directory`, with these options.
+    /// Mounts an empty tmpfs over `directory`.
     pub(crate) fn over(directory: &Path, options: &str) -> Self {
         let mounted = Program::new("mount")
             .words(&format!("-t tmpfs -o {options} janus-test"))
@@ -45,13 +45,13 @@ impl Mount {
         Self { directory: directory.to_owned() }
     }
 
-    /// The same files, read-only.
+    /// Bind-mounts `directory` read-only over itself.
     pub(crate) fn read_only(directory: &Path) -> Self {
         Program::new("mount").words("-o bind,ro").argument(directory).argument(directory).success();
         Self { directory: directory.to_owned() }
     }
 
-    /// Gives a broker that is stopped a small disk, with everything that it had on the large one.
+    /// Moves a stopped broker's data to a small disk.
     pub(crate) fn small_disk_of(cluster: &Cluster, broker: i64) -> Self {
         let directory = cluster.log_dir(broker);
         let large = directory.with_file_name("large");
@@ -65,7 +65,7 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        // Lazily: after a panic a broker may still have files open there.
+        // Unmount lazily, because a broker may still have open files after a panic.
         let unmounted = Program::new("umount").words("-l").argument(&self.directory).run();
         if !unmounted.status.success() {
             eprintln!("{unmounted}");
@@ -105,7 +105,7 @@ fn log_of(cluster: &Cluster, broker: i64, partition: &str) -> Vec<u8> {
     segments.iter().flat_map(|segment| fs::read(segment).unwrap()).collect()
 }
 
-/// Of brokers that have stopped.
+/// The brokers must be stopped.
 pub(crate) fn assert_logs_are_equal(cluster: &Cluster, partitions: &[&str]) {
     for partition in partitions {
         let first = log_of(cluster, 1, partition);
@@ -160,7 +160,7 @@ fn as_root_a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space(
     });
 }
 
-/// Lines whose contents say where they stand.
+/// Lines that contain their topic and line number.
 pub(crate) fn lines(topic: &str, count: usize) -> String {
     (0..count).map(|number| format!("{topic} {number} {}\n", "x".repeat(100))).collect()
 }
@@ -194,7 +194,7 @@ fn damage_at(cluster: &Cluster, broker: i64, partition: &str, mut position: u64)
     panic!("the log of {partition} is too short");
 }
 
-/// Small segments, so that most of a topic is sealed, and what was written is soon read from files.
+/// Small segments, so that most records are in rolled segments and are soon read from disk.
 const SMALL_AND_COLD: [&str; 2] =
     ["log.segment.bytes=1048576", "replica.high.watermark.checkpoint.interval.ms=100"];
 
@@ -207,7 +207,7 @@ fn a_damaged_batch_is_never_served_and_comes_back_from_another_replica() {
         produce(cluster, &written);
         let leader = cluster.leader("orders", 0);
         let segment = damage(cluster, leader, "orders-0");
-        // What is in memory still is whole; soon it is read from the file.
+        // The cached copy is still intact, so retry until the broker reads the file.
         let log = eventually("the batch is repaired", || {
             let read = cluster.kcat("-C -t orders -o beginning -e -q").success();
             assert!(read == written, "something wrong was served");
@@ -232,7 +232,7 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
     ];
     with_any_cluster(&[&SMALL_AND_COLD[..], &scrubbing].concat(), |cluster| {
         cluster.expect_error("corrupt data in");
-        // A neighbor's copy of a range may have its own corrupt batch, until that is repaired.
+        // Another replica's copy of a range may have its own corrupt batch, until that is repaired.
         cluster.expect_error("cannot repair");
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, &lines("orders", 50_000));
@@ -272,7 +272,7 @@ fn a_damaged_batch_of_an_only_replica_is_an_error_and_all_others_are_served() {
         // Only newer versions of librdkafka print the offset of the error.
         let next = cluster.kcat(&format!("-C -t orders -o {} -e -q", read.lines().count())).run();
         assert!(next.stdout.is_empty() && next.stderr.contains("Invalid message"), "{next}");
-        // Whoever asks for what lies behind it gets it, and writers do not notice.
+        // Records after the corrupt batch are still served, and producers are unaffected.
         let tail = cluster.kcat("-C -t orders -o 40000 -e -q").success();
         assert!(tail == written[written.len() - tail.len()..] && tail.lines().count() == 10_000);
         cluster.kcat("-P -t orders -X acks=all").input("one more\n").success();
@@ -294,7 +294,7 @@ fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
             wait_until_it_flows(load);
             let log = cluster.janus("logs broker 3").success();
             let last = log.lines().last().unwrap_or_default();
-            // Which write fails first is chance, and it names its file.
+            // Any write may fail first, so check only the directory of the file that the error names.
             let directory = cluster.log_dir(3).display().to_string();
             let words = [directory.as_str(), "Read-only file system", "repair the disk"];
             assert!(words.iter().all(|word| last.contains(word)), "{last}");
@@ -324,7 +324,7 @@ fn an_unreadable_replica_is_set_aside_and_fetched_anew() {
         let written = lines("orders", 100_000);
         produce(cluster, &written);
         cluster.json("stop broker 3");
-        // Root reads whatever its permissions are, but no directory as a file, nor the other way.
+        // Root ignores permissions, so cause read errors by swapping files and directories.
         let replicas = ["orders-0", "orders-1"].map(|it| cluster.log_dir(3).join(it));
         let segment = replicas[0].join("00000000000000000000.log");
         fs::remove_file(&segment).unwrap();
@@ -367,7 +367,7 @@ fn a_directory_that_is_in_use_or_of_another_cluster_is_refused() {
     });
 }
 
-/// Starts a broker whose disk has a fault from then on. Returns the file that names the fault.
+/// Starts a broker with a disk fault. Returns the file that controls the fault.
 pub(crate) fn start_on_faulty_disk(cluster: &Cluster, broker: i64, fault: &str) -> PathBuf {
     let binaries = std::env::var_os("JANUS_BIN_DIR").expect("JANUS_BIN_DIR names the binaries");
     let library = Path::new(&binaries).join("libdisk_faults.so");
@@ -388,7 +388,7 @@ fn a_slow_disk_holds_up_writers_only() {
     const WRITERS: usize = 4;
     const RECORDS: usize = 6;
     const READS: usize = 20;
-    // Brokers that are silent because the machine stands still are not what this is about.
+    // Long sessions, so that a stalled test machine does not get a broker fenced.
     let patient = ["broker.session.timeout.ms=10000", "zookeeper.session.timeout.ms=10000"];
     with_cluster(&patient, |cluster| {
         cluster.json("topics create written --partitions 1 --replication-factor 1");
@@ -443,9 +443,9 @@ fn a_slow_disk_holds_up_writers_only() {
             let written = written.load(Relaxed);
             assert!(written < WRITERS * RECORDS / 2, "reads waited for {written} writes");
         });
-        // Many sessions long the disk had work, and nobody took the broker for dead.
+        // The disk was busy for longer than a session, which must not get the broker fenced.
         assert_eq!(epoch(), before, "the broker was fenced");
-        // Stopping in order would take a second for each file.
+        // A graceful shutdown would take a second for each file.
         cluster.kill(&format!("broker {broker}"));
     });
 }
@@ -462,7 +462,7 @@ fn a_server_whose_files_are_replaced_while_it_runs_stops() {
             cluster.create_topic("orders", 1, &[]);
             let restore = |path: PathBuf| {
                 let backup = cluster.folder().join("backup");
-                // It reports the temporary files that vanish meanwhile.
+                // Ignore the exit status: `cp` fails on temporary files that vanish meanwhile.
                 Program::new("cp").words("-a").argument(&path).argument(&backup).run();
                 let replaced = tempfile::tempdir_in(cluster.folder()).unwrap().keep();
                 fs::rename(&path, replaced.join("old")).unwrap();

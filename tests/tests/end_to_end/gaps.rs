@@ -1,4 +1,4 @@
-//! How long clients wait when something breaks: a distribution over many faults of each kind.
+//! Measures the distribution of write gaps over many faults of each kind.
 //!
 //! `make gaps` takes 20 faults of each kind; without `JANUS_FAULTS` there are only a few. The figures
 //! are printed, not asserted: they depend on the machine. What is asserted is that nothing was lost.
@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 
 use crate::load::{assert_nothing_broken, wait_until_it_flows};
 
-/// Faults of each kind when nobody says how many.
+/// The default number of faults of each kind.
 const FAULTS: usize = 2;
 
 /// The faults, and what is measured of each.
@@ -23,7 +23,7 @@ const BROKER_RESUMED: &str = "broker resumed";
 const CONTROLLER_KILLED: &str = "controller killed";
 const NEXT_TOPIC: &str = "next topic created";
 
-/// Two loads on one cluster: clients that notice a silent broker soon, and clients as they come.
+/// Two loads on one cluster: one with short client timeouts, and one with default client settings.
 struct Loads {
     prompt: Load,
     stock: Load,
@@ -78,7 +78,7 @@ fn pause_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
     cluster.wait_for_status("the leader is replaced", |status| {
         status["brokers"][leader as usize - 1]["leaders"] == 0 && status["offline"] == 0
     });
-    // Clients as they come would wait for the silent broker for a minute.
+    // Clients with default settings would wait a minute for the paused broker.
     wait_until_it_flows(&loads.prompt);
     loads.mark(BROKER_RESUMED);
     cluster.json(&format!("resume broker {leader}"));

@@ -51,7 +51,7 @@ fn a_group_goes_on_when_its_coordinator_is_killed() {
         let read = values(&first.said());
         assert_eq!(read, (0..100).collect::<Vec<_>>(), "{}", first.said());
 
-        // The member dies without a word; its successor waits for its session, then goes on.
+        // The member dies without LeaveGroup, so its successor resumes after the session timeout.
         first.kill();
         produce(cluster, 0, 100, 120);
         let mut second = cluster.python("reader.py", "orders billing").start();
@@ -74,7 +74,7 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) 
     let of_two = two.wait_for("an assignment", |line| line.starts_with("assigned "));
     one.wait_for("a smaller assignment", |line| line == "assigned 0" || line == "assigned 1");
 
-    // It goes without leaving the group, as static members do, and comes back in time.
+    // A static member exits without LeaveGroup, and rejoins within its session timeout.
     two.terminate();
     assert!(two.finish().0.success());
     let mut two = start("two");
@@ -105,7 +105,7 @@ fn offsets_survive_a_restart_of_all_and_end_with_their_group() {
         produce(cluster, 1, 30, 50);
         let mut reader = cluster.python("reader.py", "orders billing").start();
         wait_for_commit(&mut reader, 0, 30);
-        // The other partition may be done already: its line may lie behind or ahead.
+        // The other partition's commit may have been printed already, so check the lag instead.
         eventually("everything is committed", || {
             (describe(cluster, "billing")["lag"] == 0).then_some(())
         });

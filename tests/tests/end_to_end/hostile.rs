@@ -1,8 +1,8 @@
-//! Bad input on every port, while an honest load runs beside it.
+//! Sends invalid input to every port while a well-behaved load runs.
 //!
-//! What is asked: the right error or a closed connection, no process dies, memory stays within its
-//! bound (`docs/reference/limits.md`), and the honest load loses nothing. How long it waited is printed, and how
-//! long one honest client waits for each of its answers.
+//! Servers must return the right error or close the connection, stay alive, and keep within their memory bound
+//! (`docs/reference/limits.md`). The load must lose no records. Its write gaps and the latencies of one well-behaved
+//! client are printed.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -28,25 +28,25 @@ use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire::{self, ask};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Names topics by their names.
+/// A version that identifies topics by name.
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 11;
 const LIST_OFFSETS_VERSION: i16 = 7;
 const ALTER_CONFIGS_VERSION: i16 = 1;
-/// Kafka's number for subscriptions of client metrics.
+/// The config resource type of client metrics subscriptions.
 const CLIENT_METRICS: i8 = 16;
 
-/// What a broker may take at the worst of these tests; `docs/reference/limits.md` adds it up.
+/// A broker's peak memory limit in these tests, derived in `docs/reference/limits.md`.
 const BROKER_BYTES_MAX: u64 = 704 << 20;
-/// Fetches of one connection that reads none of the answers.
+/// Fetches of one connection that reads none of the responses.
 const UNREAD_FETCHES: usize = 200;
-/// Connections that each send half of a request, and how many of them the broker must have closed
-/// before the test goes on: then others have had their turn.
+/// The number of connections that each send half a request. The next constant is how many the broker must close before
+/// the test continues, so that waiting connections have been read too.
 const HALF_REQUESTS: usize = 200;
 const HALF_REQUESTS_CLOSED: usize = 8;
-/// Time between two records of the honest client.
+/// Time between two records of the well-behaved client.
 const HONEST_INTERVAL: Duration = Duration::from_millis(5);
-/// More than a broker unpacks of one batch.
+/// Exceeds the broker's limit on the decompressed size of a batch.
 const BOMB_BYTES: usize = 200 << 20;
 
 /// Every port of every server, with its name.
@@ -76,7 +76,7 @@ pub(crate) fn pids(cluster: &Cluster) -> Vec<u64> {
     servers.concat().iter().map(|it| it["pid"].as_u64().expect("it runs")).collect()
 }
 
-/// Resident memory of a process, now (`VmRSS`) or at its worst (`VmHWM`).
+/// Resident memory of a process, now (`VmRSS`) or at its peak (`VmHWM`).
 pub(crate) fn resident(pid: u64, line: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = status.lines().find_map(|it| it.strip_prefix(line)?.strip_prefix(':')).unwrap();
@@ -104,8 +104,7 @@ fn connect(port: u16) -> TcpStream {
     stream
 }
 
-/// Sends bytes and returns what comes back until the other end closes; an error of the connection is
-/// an end too.
+/// Sends bytes, and returns what is received until the connection closes or fails.
 fn answer_until_closed(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = connect(port);
     // The other end may have closed before everything is sent.
@@ -124,7 +123,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
     [&(body.len() as u32).to_be_bytes(), body].concat()
 }
 
-/// Numbers that look like chance and are the same every time.
+/// Deterministic pseudo-random bytes.
 fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     let mut state = seed | 1;
     let mut next = || {
@@ -136,7 +135,7 @@ fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     (0..bytes).map(|_| next()).collect()
 }
 
-/// Bytes that are no request of anybody.
+/// Byte sequences that are not valid requests.
 fn garbage() -> Vec<Vec<u8>> {
     let header = |api_key: i16, version: i16| {
         [&api_key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 7, 0xff, 0xff]].concat()
@@ -192,7 +191,7 @@ fn batch(codec: Codec, key: Option<&[u8]>, value: &[u8]) -> Vec<u8> {
     batch.build().unwrap().to_vec()
 }
 
-/// A batch whose header says something else than its records, under a CRC that is right.
+/// A batch with a valid CRC whose header contradicts its records.
 fn lying(edit: impl Fn(&mut [u8])) -> Bytes {
     let mut bytes = batch(Codec::None, None, b"truth");
     edit(&mut bytes);
@@ -216,7 +215,7 @@ fn addresses(cluster: &Cluster) -> Vec<u16> {
     cluster.bootstrap.split(',').map(port).collect()
 }
 
-/// A client that writes a record, waits for its answer, and writes the next one.
+/// A well-behaved client that produces one record at a time.
 struct Honest {
     ends: Arc<AtomicBool>,
     thread: JoinHandle<[Vec<Duration>; 2]>,
@@ -228,14 +227,14 @@ impl Honest {
         let ends = Arc::new(AtomicBool::new(false));
         let asked = ends.clone();
         let thread = std::thread::spawn(move || {
-            // One is free for the broker, the other has to find room.
+            // The small request is exempt from the broker's request memory limit. The large one is not.
             let batches = [100, 100 << 10].map(|bytes| batch(Codec::None, None, &noise(3, bytes)));
             let mut waited = [Vec::new(), Vec::new()];
             let mut stream = brokers.next().map(connect).expect("there are brokers");
             while !asked.load(Ordering::Relaxed) {
                 for (batch, waited) in batches.iter().zip(&mut waited) {
                     let begin = Instant::now();
-                    // As every client does, it looks for the leader.
+                    // Try the brokers in turn until one is the leader.
                     loop {
                         match produce_with(-1, &mut stream, "honest", batch.clone().into()) {
                             ErrorCode::None => break,
@@ -254,7 +253,7 @@ impl Honest {
         Self { ends, thread }
     }
 
-    /// Prints how long it waited. Not one of its records was refused.
+    /// Prints the client's latencies. Panics if any of its records was rejected.
     fn stop(self, beside: &str) {
         self.ends.store(true, Ordering::Relaxed);
         let waited = self.thread.join().expect("an honest client is served");
@@ -282,7 +281,7 @@ fn bad_batches_are_named(cluster: &Cluster) {
     let mut corrupt = batch(Codec::None, None, b"flip a bit of this");
     *corrupt.last_mut().unwrap() ^= 1;
     assert_eq!(produce(&mut stream, "plain", corrupt.into()), ErrorCode::CorruptMessage);
-    // The count of records, the last offset delta, the length.
+    // Falsify the record count, the last offset delta, and then the batch length.
     for at in [57..61, 23..27] {
         let lie = lying(|bytes| bytes[at.clone()].copy_from_slice(&1000i32.to_be_bytes()));
         let error = produce(&mut stream, "plain", lie);
@@ -290,7 +289,7 @@ fn bad_batches_are_named(cluster: &Cluster) {
     }
     let short = lying(|bytes| bytes[8..12].copy_from_slice(&i32::MAX.to_be_bytes()));
     assert!(produce(&mut stream, "plain", short) != ErrorCode::None);
-    // The connection is still of use.
+    // The connection is still usable.
     let good = batch(Codec::None, None, b"good").into();
     assert_eq!(produce(&mut stream, "plain", good), ErrorCode::None);
 }
@@ -325,8 +324,8 @@ fn replicas_are_not_forged(cluster: &Cluster) {
     assert_eq!(ErrorCode::from(versions.error_code), ErrorCode::None);
 }
 
-/// Control characters take six bytes each in ZooKeeper's JSON, and a list grows by every request that appends to
-/// it. What is too large there is refused at once, in both modes, and holds up no other decision.
+/// Control characters take six bytes each in ZooKeeper's JSON, and every APPEND grows a list. A config that is too
+/// large for ZooKeeper is rejected immediately in both modes, without blocking other metadata changes.
 fn oversized_configurations_are_refused(cluster: &Cluster) {
     const SET: i8 = 0;
     const APPEND: i8 = 2;
@@ -350,12 +349,12 @@ fn oversized_configurations_are_refused(cluster: &Cluster) {
     let long = |number: usize| format!("client_id={number}{}", "\u{1}".repeat(30_000));
     assert_eq!(answer_to(SET, long(0)), ErrorCode::None);
     let refused = (1..10).map(|number| answer_to(APPEND, long(number))).find(|it| it.code() != 0);
-    // Kafka says so of everything but topics and groups.
+    // Kafka returns INVALID_REQUEST for all resources except topics and groups.
     assert_eq!(refused, Some(ErrorCode::InvalidRequest));
     assert_eq!(answer_to(SET, "client_id=.*".into()), ErrorCode::None);
 }
 
-/// Connections that ask for megabytes again and again and read none of it.
+/// Connections that repeatedly fetch megabytes and never read the responses.
 fn slow_readers_cost_little(cluster: &Cluster) {
     let big = batch(Codec::None, None, &noise(11, 512 << 10));
     let mut stream = connect_to_leader(cluster, "plain");
@@ -378,7 +377,7 @@ fn slow_readers_cost_little(cluster: &Cluster) {
             let mut reader = connect_to_leader(cluster, "plain");
             reader.set_nonblocking(true).unwrap();
             for _ in 0..UNREAD_FETCHES {
-                // Once the broker stops reading, the rest does not fit.
+                // Once the broker stops reading, the socket buffer fills up.
                 if reader.write_all(&frame).is_err() {
                     break;
                 }
@@ -386,7 +385,7 @@ fn slow_readers_cost_little(cluster: &Cluster) {
             reader
         })
         .collect();
-    // A question on another connection is answered while they are there.
+    // Other connections are still served meanwhile.
     let good = batch(Codec::None, None, b"beside slow readers").into();
     assert_eq!(produce(&mut stream, "plain", good), ErrorCode::None);
     assert_memory_is_bounded(cluster, "readers that never read");
@@ -407,7 +406,7 @@ impl HalfRequest {
         Self { stream, unsent: bytes / 2, closed: false }
     }
 
-    /// Sends what the broker takes, and looks whether it has closed the connection.
+    /// Sends as much as the broker accepts, and checks whether it has closed the connection.
     fn go_on(&mut self, chunk: &[u8]) {
         let blocked = |error: &std::io::Error| error.kind() == ErrorKind::WouldBlock;
         while self.unsent > 0 && !self.closed {
@@ -424,7 +423,7 @@ impl HalfRequest {
     }
 }
 
-/// Many connections that each send half of a request of these sizes to the honest client's broker.
+/// Many connections that each send half of a request of these sizes to the well-behaved client's broker.
 fn half_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
     let leader = cluster.leader("honest", 0);
     let status = cluster.status();
@@ -450,7 +449,7 @@ fn half_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
     ));
     assert!(most <= BROKER_BYTES_MAX, "{what}: {} MiB", most >> 20);
     drop(requests);
-    // Who asks for as much and sends it is served: the batch is too large, which the answer says.
+    // A complete request of that size still gets a response: MESSAGE_TOO_LARGE.
     for bytes in [3 << 20, 64 << 20] {
         let large: Bytes = batch(Codec::None, None, &vec![0; bytes]).into();
         eventually("the leader answers a large request", || {
@@ -492,12 +491,12 @@ fn idle_connections_cost_little(cluster: &Cluster) {
     assert_memory_is_bounded(cluster, "idle connections");
 }
 
-/// Requests of every size that together ask for many times what a broker lends.
+/// Requests of various sizes whose total is many times `queued.max.request.bytes`.
 #[test]
 fn requests_that_do_not_fit_together_are_served_one_after_another() {
     with_cluster(&["queued.max.request.bytes=4194304"], |cluster| {
         cluster.create_topic("plain", 1, &[]);
-        // The last one is larger than everything that is lent.
+        // The last size alone exceeds the limit.
         let sizes = [100, 100 << 10, 900 << 10, 1_900 << 10, 3 << 20, 20 << 20];
         let report_of_load = under_load(cluster, |_| {
             std::thread::scope(|scope| {

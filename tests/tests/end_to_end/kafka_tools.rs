@@ -1,9 +1,9 @@
-//! The tools of Apache Kafka 4.3 do their work on a cluster: exit status 0, no complaint, and the
-//! output that they give on Apache Kafka.
+//! Apache Kafka 4.3's tools work against Janus: they succeed without errors, and print the same output as against
+//! Kafka.
 
 use tests::{Cluster, eventually, kafka_tool, with_cluster};
 
-/// Runs a tool that must do its work without complaint; its stdout.
+/// Runs a tool that must succeed without errors, and returns its stdout.
 fn tool(cluster: &Cluster, script: &str, words: &str) -> String {
     tool_with_input(cluster, script, words, "")
 }
@@ -18,7 +18,7 @@ fn tool_with_input(cluster: &Cluster, script: &str, words: &str, input: &str) ->
     finished.stdout
 }
 
-/// Fails unless the text has each of these in it.
+/// Asserts that the text contains all of `wanted`.
 #[track_caller]
 fn has(text: &str, wanted: &[&str]) {
     for wanted in wanted {

@@ -1,4 +1,4 @@
-//! Servers are killed under load; the history checker says what became of the records.
+//! Kills servers under load, and verifies the records with the history checker.
 //!
 //! How long clients waited is printed, not asserted: it depends on the machine.
 
@@ -77,7 +77,7 @@ fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
                     status["controller"]["id"].is_i64() && status["controller"]["id"] != active
                 });
                 cluster.json(&format!("resume controller {active}"));
-                // It has to notice that it is not the active one any more.
+                // The resumed controller must detect that it is no longer active.
                 let broker = cluster.kill(&format!("leader orders {number}"));
                 cluster.wait_for_status("every partition is led", |it| it["offline"] == 0);
                 cluster.json(&format!("start broker {broker}"));

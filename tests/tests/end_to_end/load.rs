@@ -1,4 +1,4 @@
-//! A load on a cluster while a test does something to it, and what its records say afterwards.
+//! Runs a load during a test, and checks its history afterwards.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -10,15 +10,15 @@ use tokio::runtime::Runtime;
 
 /// Records of half a second of load.
 const FLOW_RECORDS: u64 = 500;
-/// Records of a load that flows are younger, even on a slow machine.
+/// The maximum age of a pending record in a healthy load, even on a slow machine.
 const BACKLOG_MAX_MS: u64 = 100;
 
-/// Runs a load on a topic `orders` while the test does something to the cluster, and judges.
+/// Runs a load on the topic `orders` during `test`, and checks its history.
 pub(crate) fn under_load(cluster: &Cluster, test: impl FnOnce(&Load)) -> LoadReport {
     under(|options| options, cluster, test)
 }
 
-/// The same with a load of another kind.
+/// Like [`under_load`], with modified load options.
 pub(crate) fn under(
     kind: impl FnOnce(LoadOptions) -> LoadOptions,
     cluster: &Cluster,
@@ -27,14 +27,14 @@ pub(crate) fn under(
     run(kind(LoadOptions::new(&Bootstrap::plaintext(&cluster.bootstrap), "orders")), test)
 }
 
-/// Runs a load while the test does something, and judges.
+/// Runs a load during `test`, and checks its history.
 pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport {
     let runtime = Runtime::new().unwrap();
     let load = runtime.block_on(Load::start(options)).unwrap();
-    // What waited for the first connections is no gap of a fault.
+    // Connection setup must not count towards a fault's write gap.
     wait_until_it_flows(&load);
     if let Err(failure) = catch_unwind(AssertUnwindSafe(|| test(&load))) {
-        // Dropping the runtime would wait for readers that nobody stops any more.
+        // Dropping the runtime would block on consumers that are never stopped.
         runtime.shutdown_background();
         resume_unwind(failure);
     }
@@ -43,12 +43,12 @@ pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport 
     report
 }
 
-/// Waits until records are acknowledged again, so that the next fault finds a load that flows.
+/// Waits until records are acknowledged again, so that the next fault hits a steady load.
 pub(crate) fn wait_until_it_flows(load: &Load) {
     eventually("all partitions acknowledge", || load.all_answered().then_some(()));
     let before = load.acknowledged();
     eventually("the load flows", || (load.acknowledged() > before + FLOW_RECORDS).then_some(()));
-    // What an earlier fault, or the first connection, has held up would count for the next one.
+    // A backlog from an earlier fault or from startup would count towards the next write gap.
     eventually("no backlog is left", || (load.backlog_ms() < BACKLOG_MAX_MS).then_some(()));
 }
 

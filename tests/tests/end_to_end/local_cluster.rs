@@ -1,4 +1,4 @@
-//! A cluster from its making to its removal.
+//! The lifecycle of a local cluster, from creation to deletion.
 
 mod support;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use support::{Folder, describe};
 
-/// Nobody is deposed because the machine stands still for a moment.
+/// Keeps a brief stall of the test machine from causing an election.
 const PATIENT: &str = "--set controller.quorum.election.timeout.ms=4000";
 
 /// Whether a process still runs. Zombies of other parents do not count.
@@ -180,7 +180,7 @@ fn no_server_is_left_behind_when_a_later_one_cannot_be_started() {
     let folder = Folder::new();
     folder.run("up --detach --port 0 --brokers 1 --controllers 1");
     folder.run("down");
-    // Controllers start first, and then there is no program for the broker.
+    // The controllers start, and then the broker binary is missing.
     let binaries = tempfile::tempdir().unwrap();
     let built = tests::binaries().join("janus-controller");
     std::os::unix::fs::symlink(built, binaries.path().join("janus-controller")).unwrap();

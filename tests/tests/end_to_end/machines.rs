@@ -1,5 +1,5 @@
-//! Three machines as `docs/operations/deployment.md` sets them up. One of them, with everything on it, is cut
-//! off: no port refuses, so only sessions tell.
+//! Three machines set up as in `docs/operations/deployment.md`. One is partitioned from the network. No connection is
+//! refused, so only session timeouts detect the failure.
 
 mod changes;
 mod incidents;
@@ -15,7 +15,7 @@ use tests::{
 
 use crate::load::{assert_nothing_broken, run, wait_until_it_flows};
 
-/// Whose machine is cut off.
+/// Which machine is partitioned.
 const ACTIVE_CONTROLLER: &str = "the active controller's machine";
 const ANOTHER: &str = "a standby's machine";
 const ENSEMBLE_LEADER: &str = "the ensemble leader's machine";
@@ -76,7 +76,7 @@ fn brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
             machines.follow(2, "controller");
             machines.start_unit(2, "janus-controller");
             if machines.mode == Mode::Raft {
-                // One of two would not be enough for what comes next.
+                // Restore the third voter: with only two, the restarts below would lose the majority.
                 eventually("the controller answers", || TcpStream::connect((host(2), 9093)).ok());
                 machines.follow(2, "voter");
             }
@@ -118,7 +118,7 @@ fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
                         serde_json::json!([]),
                         "{status}"
                     );
-                    // A backlog that takes the throttled follower seconds.
+                    // Build a backlog that the throttled follower needs seconds to replicate.
                     (0..6).for_each(|_| wait_until_it_flows(load));
                 }
             });
@@ -195,7 +195,7 @@ fn assert_systemd_accepts_the_units(machines: &Machines) {
     for unit in machines.units() {
         let file = format!("/etc/systemd/system/{unit}.service");
         let verified = machines.shell(1, &format!("systemd-analyze verify {file}")).run().success();
-        // It warns of keys that it does not know, and succeeds.
+        // Unknown keys cause only a warning, not a failure.
         assert!(!verified.stderr.contains(".service:"), "{verified}");
     }
 }
@@ -211,7 +211,7 @@ fn machine_of(machines: &Machines, role: &str) -> usize {
     }
 }
 
-/// The session of the generated files.
+/// The session timeout in the generated files.
 fn session_ms(machines: &Machines) -> u64 {
     let file = machines.root(1).join("etc/janus/controller.properties");
     let text = fs::read_to_string(file).unwrap();

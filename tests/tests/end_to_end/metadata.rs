@@ -1,5 +1,4 @@
-//! `janus metadata`: what a cluster knows about itself is saved, compared, checked, watched, and given to a new
-//! cluster.
+//! `janus metadata`: export, diff, verify, watch, and import into a new cluster.
 
 use std::fs;
 
@@ -20,7 +19,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         cluster.wait_until_in_sync();
         let export = cluster.folder().join("export.json");
         let export = export.display();
-        // The standby controllers register when they have heard of the active one.
+        // Standby controllers register once they have discovered the active one.
         eventually("three registered controllers", || {
             let text = cluster.janus("metadata export").success();
             (text.matches("\"Controller\"").count() == 3).then_some(())
@@ -29,7 +28,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         let text = fs::read_to_string(export.to_string()).unwrap();
         assert_eq!(cluster.janus("metadata export").success(), text, "nothing has changed");
 
-        // The same cluster knows the same in both modes.
+        // A mode switch leaves the metadata unchanged.
         cluster.json(&format!("mode switch --to {}", other(cluster.mode)));
         assert_eq!(
             cluster.json(&format!("metadata diff {export}")),

@@ -1,5 +1,4 @@
-//! What servers show to those who watch them, and that the dashboard and the alerts ask for nothing
-//! else.
+//! Checks the servers' monitoring output, and that the dashboard and alerts use only metrics that exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,7 +10,7 @@ use tests::{
 
 const RECORDS: usize = 1_000;
 
-/// The samples of all servers, by name and labels, each server's own.
+/// One server's samples, by name and labels.
 type Samples = BTreeMap<String, f64>;
 
 /// `/metrics` of one server, checked line by line.
@@ -45,7 +44,7 @@ fn get(endpoint: &str, path: &str) -> (u16, String) {
     tests::http(endpoint, "GET", path, &[], "")
 }
 
-/// (name, where it is watched) of every broker and controller.
+/// The name and metrics endpoint of every broker and controller.
 fn servers(cluster: &Cluster) -> Vec<(String, String)> {
     let status = cluster.status();
     let named = |kind: &str| -> Vec<(String, String)> {
@@ -66,7 +65,7 @@ fn scrape(cluster: &Cluster) -> Vec<Scrape> {
     scraped.collect()
 }
 
-/// Reads the exposition format 0.0.4 and refuses everything that is not it.
+/// Strictly parses the Prometheus exposition format 0.0.4.
 fn read(text: &str) -> Result<Samples, String> {
     let mut samples = Samples::new();
     let mut types: BTreeMap<&str, &str> = BTreeMap::new();
@@ -113,7 +112,7 @@ fn read(text: &str) -> Result<Samples, String> {
     Ok(samples)
 }
 
-/// Parts `name{label="value",...}`.
+/// Parses `name{label="value",...}`.
 fn labels(series: &str) -> Option<(&str, BTreeMap<String, String>)> {
     let word = |text: &str| {
         let first = text.chars().next().is_some_and(|it| it.is_ascii_alphabetic() || it == '_');
@@ -150,7 +149,7 @@ fn labels(series: &str) -> Option<(&str, BTreeMap<String, String>)> {
     word(name).then_some((name, labels))
 }
 
-/// Over all servers, the sum of the samples of a name whose labels are among others those.
+/// Sums a metric's samples that have the `wanted` labels, over all servers.
 fn sum(scrapes: &[Scrape], name: &str, wanted: &[(&str, &str)]) -> f64 {
     let samples = scrapes.iter().flat_map(|scrape| &scrape.samples);
     samples
@@ -164,7 +163,7 @@ fn sum(scrapes: &[Scrape], name: &str, wanted: &[(&str, &str)]) -> f64 {
         .sum()
 }
 
-/// The metrics that a file of `deploy/` asks for.
+/// The metrics that a file of `deploy/` refers to.
 fn names_in(file: &str) -> BTreeSet<String> {
     let text = std::fs::read_to_string(Path::new("../deploy").join(file)).unwrap();
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
@@ -184,7 +183,7 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
         cluster.kcat("-P -t orders -X acks=all").input(lines.as_str()).success();
         let read = cluster.kcat("-G billing -X auto.offset.reset=earliest -e -q orders").success();
         assert_eq!(read.lines().count(), RECORDS);
-        // Something that is refused.
+        // Cause an error response.
         cluster.kcat("-C -t orders -p 0 -o 1000000 -e -X auto.offset.reset=error").run();
         cluster.wait_until_in_sync();
         let after = eventually("followers and groups have caught up", || {
@@ -314,7 +313,7 @@ fn reference_rows(text: &str) -> BTreeSet<[String; 4]> {
         .collect()
 }
 
-/// What is counted never shrinks or disappears.
+/// Counters never decrease or disappear.
 fn check_growth(before: &Scrape, after: &Scrape) {
     for (series, value) in &before.samples {
         let name = series.split('{').next().unwrap();
@@ -408,7 +407,7 @@ fn logs_go_to_files_of_a_bounded_size_and_number() {
     let bounds = ["janus.log.format=json", "janus.log.file.bytes=1024", "janus.log.files=3"];
     let settings = [&bounds[..], &[&directory]].concat();
     with_cluster_in(Mode::Raft, &settings, |cluster| {
-        // Something to tell.
+        // Generate log output.
         let broker = cluster.kill("broker 1");
         cluster.json(&format!("start broker {broker}"));
         cluster.wait_until_in_sync();
@@ -424,7 +423,7 @@ fn logs_go_to_files_of_a_bounded_size_and_number() {
                 }
                 assert_ne!(line["level"], "ERROR", "{line}");
             }
-            // A line that is longer than a file stands alone.
+            // A line above the size limit gets its own file.
             assert!(text.len() <= 1024 || text.lines().count() == 1, "{}", path.display());
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
             let server = name.split_once(".log").unwrap().0.to_owned();

@@ -1,4 +1,4 @@
-//! Coordination as a whole goes away and comes back; the brokers go on meanwhile.
+//! Brokers keep serving during a complete outage of the controller quorum or the ensemble.
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
@@ -15,15 +15,15 @@ use crate::wire;
 
 const ENSEMBLE_KILLS: usize = 3;
 
-/// Records of the time that an outage lasts: longer than any session.
+/// The records produced during an outage, enough to outlast any session timeout.
 const OUTAGE_RECORDS: u64 = 5_000;
 
-/// Asks for all topics with null.
+/// A version in which a null topic list requests all topics.
 const METADATA_VERSION: i16 = 7;
-/// A broker that answers does so in a small part of this.
+/// Much longer than a broker needs to respond.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// The servers without which nobody can decide anything.
+/// The servers that metadata changes depend on.
 fn coordinators(cluster: &Cluster) -> Vec<String> {
     let status = cluster.status();
     let (servers, name) = match cluster.mode {
@@ -88,7 +88,7 @@ fn a_broker_that_knows_nothing_yet_says_nothing() {
         let mut client = eventually("the broker listens", || TcpStream::connect(first).ok());
         let everything = MetadataRequest { topics: None, ..Default::default() };
         client.write_all(&wire::frame(&everything, METADATA_VERSION)).unwrap();
-        // Not that there are no brokers and no topics: clients would believe it.
+        // The broker must not respond with empty metadata, which clients would trust.
         client.set_read_timeout(Some(SILENCE)).unwrap();
         assert_eq!(client.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
         cluster.json("start all");

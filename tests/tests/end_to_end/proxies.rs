@@ -1,4 +1,4 @@
-//! A proxy stands between two brokers and nobody else: `janus.peer.address.map`.
+//! `janus.peer.address.map` routes only the traffic between two brokers through a proxy.
 
 use std::fs;
 use std::io;
@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 
 use tests::{Cluster, SHORT_TIMEOUTS, eventually, with_cluster};
 
-/// Passes connections on until it is cut.
+/// Forwards connections until it is disconnected.
 struct Proxy {
     port: u16,
     bytes: Arc<AtomicU64>,
-    /// Both ends of every connection; `None` once it is cut.
+    /// Both ends of every connection; `None` once it is disconnected.
     open: Arc<Mutex<Option<Vec<TcpStream>>>>,
 }
 

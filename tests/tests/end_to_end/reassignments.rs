@@ -76,7 +76,7 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
         assert!(!has_throttles(cluster));
         assert_eq!(replicas(cluster, "orders"), [[2]; 2]);
 
-        // The new partition has nothing to copy and arrives. The others are cancelled.
+        // The new partition is empty, so its reassignment completes. The others are cancelled.
         cluster.json("topics alter orders --partitions 3");
         cluster.json("topics move orders:2 --to 2,1");
         let command = cluster.janus("topics move orders --to 1 --throttle 1kB").start();

@@ -1,5 +1,4 @@
-//! The store of the metadata is lost for good, with its disks, while clients work; and comes back when nobody
-//! expects it any more.
+//! The metadata store and its disks are lost under load, and unexpectedly return after the recovery.
 
 use std::fs;
 
@@ -10,7 +9,7 @@ use tests::{
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 
-/// The servers that hold the metadata, but for a controller that is left over.
+/// The servers that hold the metadata, except for one surviving controller.
 fn victims(cluster: &Cluster) -> Vec<String> {
     let (kind, ids) = match cluster.mode {
         Mode::Raft => ("controller", 102..=103),
@@ -108,14 +107,14 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
             cluster.kill("controller active");
             cluster.create_topic("last", 3, &[]);
         } else {
-            // The ensemble that came back is as good as any other.
+            // The ensemble that returned is a valid target for a switch.
             cluster.json("mode switch --to zookeeper");
             cluster.create_topic("last", 3, &[]);
         }
     });
 }
 
-/// Servers whose volumes were not kept, for example. To go on with an empty cluster would delete every log.
+/// This happens if volumes are not persistent, for example. Continuing with empty metadata would delete every log.
 #[test]
 fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
@@ -148,7 +147,7 @@ fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     });
 }
 
-/// The others have to wait until its session has ended.
+/// The standbys must wait until the paused controller's session expires.
 #[test]
 fn a_controller_that_is_only_silent_is_not_taken_for_a_lost_store() {
     with_cluster_in(
@@ -178,7 +177,7 @@ fn topics_that_the_recovered_copy_does_not_know_are_set_aside() {
             cluster.json(&format!("kill {server}"));
         }
         move_disks(cluster, &lost, "data", "lost");
-        // The brokers know better, but do not answer.
+        // The brokers have newer metadata, but do not respond.
         for broker in 1..=3 {
             cluster.json(&format!("pause broker {broker}"));
         }

@@ -1,4 +1,4 @@
-//! What a broker finds on its disk when it comes back from a kill: everything, without reading it all.
+//! Log recovery after a kill: a broker keeps all records without rereading all segments.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -6,14 +6,14 @@ use std::os::unix::fs::FileExt;
 use serde_json::Value;
 use tests::{Cluster, eventually, report, with_cluster};
 
-/// A log that nobody writes to is synced soon.
+/// Settings under which an idle log is flushed quickly.
 const RESTING: [&str; 3] = [
     "janus.log.rest.ms=500",
     "replica.high.watermark.checkpoint.interval.ms=500",
     "log.segment.bytes=1048576",
 ];
 
-/// Waits until a broker knows that so many records of a topic are on its disk.
+/// Waits until a broker's recovery point checkpoint covers this many records of a topic.
 fn wait_until_synced(cluster: &Cluster, broker: i64, topic: &str, records: i64) {
     let checkpoint = cluster.log_dir(broker).join("recovery-point-offset-checkpoint");
     eventually("everything is synced", || {
@@ -26,7 +26,7 @@ fn wait_until_synced(cluster: &Cluster, broker: i64, topic: &str, records: i64) 
     });
 }
 
-/// Kills a broker and starts it again; what `janus status` says of it then.
+/// Kills and restarts a broker, and returns its entry in `janus status`.
 fn restart(cluster: &Cluster, broker: usize) -> Value {
     cluster.kill(&format!("broker {broker}"));
     cluster.json(&format!("start broker {broker}"));
@@ -44,7 +44,7 @@ fn a_broker_that_was_quiet_reads_next_to_nothing_after_a_kill() {
     const LINE_BYTES: usize = 10_000;
     const READ_BYTES_MAX: u64 = 50_000_000;
     with_cluster(&RESTING[..2], |cluster| {
-        // The others are away, so that one broker has everything.
+        // Stop the other brokers, so that one gets all partitions.
         cluster.json("stop broker 2");
         cluster.json("stop broker 3");
         cluster.json(&format!(
@@ -104,7 +104,7 @@ fn an_only_replica_keeps_its_offsets_and_what_can_be_read() {
         cluster.kill(&format!("broker {broker}"));
         fs::remove_file(first).unwrap();
         fs::create_dir(first).unwrap();
-        // In the first batch of the newest segment, which a start used to read.
+        // Corrupt the first batch of the active segment, which startup must not need to read.
         let file = fs::File::options().write(true).open(last).unwrap();
         file.write_all_at(b"damage", 1000).unwrap();
         cluster.json(&format!("start broker {broker}"));
@@ -124,13 +124,13 @@ fn an_only_replica_keeps_its_offsets_and_what_can_be_read() {
     });
 }
 
-/// A start after a power cut may take minutes, and people stop a server again that takes too long.
+/// Log recovery after a power loss may take minutes, and an operator may stop the broker meanwhile.
 #[test]
 fn a_broker_that_is_stopped_before_it_has_recovered_was_not_stopped_cleanly() {
     with_cluster(&[], |cluster| {
         let mark = cluster.log_dir(3).join(".kafka_cleanshutdown");
         let start_and_stop = || {
-            // No controller is there to tell it which logs it has.
+            // Without a controller, the broker does not learn which logs to recover.
             let broker = cluster.broker_process(3);
             let mut broker = broker.words("--override controlled.shutdown.enable=false").start();
             broker.wait_for("port", |line| line.contains("listening on"));

@@ -129,7 +129,7 @@ fn begin(cluster: &Cluster) {
     produce(cluster, "orders", 0, 0..10);
 }
 
-/// What broker 1 and an older copy of the metadata miss.
+/// Makes changes that broker 1 and an older copy of the metadata miss.
 fn continue_without_broker_1(cluster: &Cluster) {
     cluster.json("kill broker 1");
     produce(cluster, "orders", 0, 10..110);
@@ -356,7 +356,7 @@ fn lost_disk() {
         cluster.expect_error("orders-0");
         create_orders(cluster, &["min.insync.replicas=1"]);
         produce(cluster, "orders", 0, 0..10);
-        // Broker 2 comes first in the assignment, but broker 3 has more.
+        // Broker 2 comes first in the assignment, but broker 3 has the longer log.
         cluster.json("stop broker 2");
         produce(cluster, "orders", 0, 10..110);
         each(cluster, "stop", &["broker 3", "broker 1"]);

@@ -1,4 +1,4 @@
-//! `janus can-stop` and its HTTP twin, `status --wait`, and `janus roll`.
+//! `janus can-stop` and its HTTP endpoint, `status --wait`, and `janus roll`.
 
 use serde_json::Value;
 use tests::{Cluster, Mode, eventually, with_cluster};

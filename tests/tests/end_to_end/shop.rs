@@ -1,4 +1,4 @@
-//! `janus demo`: the shop stays open while servers die and the mode is switched.
+//! `janus demo` keeps running while servers are killed and the mode is switched.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use tests::{Browser, Mode, eventually, http, janus, report};
 
 #[test]
 fn the_shop_sells_through_kills_and_a_switch_in_each_direction() {
-    // Shorter than the faults take: the shop does not close before the last one is over.
+    // The faults take longer than this duration, and the run must wait for the last one.
     for mode in Mode::ALL {
         let text = janus(&format!("demo --mode {mode} --seconds 10 --quiet -o json")).success();
         let sold: Value = serde_json::from_str(&text).unwrap();

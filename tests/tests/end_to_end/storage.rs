@@ -1,11 +1,11 @@
-//! What lies on disk: Kafka's own tool reads it, retention and compaction take from it.
+//! Log storage: compatibility with `kafka-dump-log`, retention and compaction.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use tests::{Cluster, eventually, kafka_tool, with_any_cluster, with_cluster};
 
-/// Settings under which old data goes soon.
+/// Settings for fast retention and compaction.
 const EAGER: [&str; 4] = [
     "log.initial.task.delay.ms=0",
     "log.retention.check.interval.ms=200",
@@ -22,7 +22,7 @@ fn kafka_dump_log_reads_every_file_of_a_used_cluster() {
         for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
             let lines: String =
                 (0..20_000).map(|number| format!("{codec}-{number}\t{line} {number}\n")).collect();
-            // A leader dies in the middle of it, so that logs are truncated and recovered.
+            // Kill a leader while producing, so that logs are truncated and recovered.
             let mut producer = cluster
                 .kcat(&format!("-P -t orders -z {codec} -X acks=all -X enable.idempotence=true"))
                 .argument("-K\t")
@@ -100,7 +100,7 @@ fn dump(files: &[&PathBuf], words: &str) -> String {
         .stdout
         .lines()
         .chain(dumped.stderr.lines())
-        // Kafka 4.3 says so of the first offset of every segment that does not begin at 0.
+        // Kafka 4.3 reports this for the first offset of every segment that does not begin at 0.
         .filter(|line| !line.trim_start().starts_with("-1 is followed by"))
         .find(|line| complaints.iter().any(|complaint| line.contains(complaint)));
     assert_eq!(complaint, None, "{words}");
@@ -182,9 +182,9 @@ fn compaction_keeps_the_last_value_of_every_key() {
             let records = (0..50).map(|key| format!("key-{key}:{round}\n"));
             write(&records.collect::<String>());
         }
-        // A key without a value is deleted.
+        // A tombstone.
         write("key-7:\n");
-        // The newest segment is never compacted; what is written now closes those before it.
+        // The active segment is never compacted, so keep producing to roll it.
         let kept = eventually("old values are gone", || {
             write("filler:x\n");
             let read = cluster

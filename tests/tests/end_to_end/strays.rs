@@ -1,4 +1,4 @@
-//! Brokers delete records only on proof, and followers do not truncate committed ones.
+//! Brokers delete a log only if the metadata proves that it was deleted or moved. Followers keep committed records.
 
 use std::fs;
 use std::ops::Range;
@@ -212,7 +212,7 @@ fn soak_a_follower_that_missed_an_unclean_election_keeps_its_suffix() {
         cluster.json("start broker 1");
         cluster.json("start broker 2");
         produce(cluster, "orders", 10..15);
-        // Only the tombstone still tells of the election.
+        // Afterwards, only the config's tombstone shows that an unclean election was allowed.
         cluster.json("topics alter orders --delete-config unclean.leader.election.enable");
         cluster.json("restart broker 1");
         cluster.json("restart controller active");

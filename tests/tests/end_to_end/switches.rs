@@ -1,4 +1,4 @@
-//! The mode is switched while clients work: there and back under a heavy load, and while something dies.
+//! Switches the mode back and forth under heavy load, and while servers are killed.
 //!
 //! `make switches` takes 20 switches; without `JANUS_SWITCHES` there are only a few. Every test begins in each
 //! mode, so every switch is done in both directions.
@@ -22,11 +22,11 @@ use crate::load::{assert_nothing_broken, under, wait_until_it_flows};
 
 /// Seconds of load without a switch, for comparison.
 const QUIET_SECONDS: u64 = 3;
-/// Repeats of the experiment: another death for every two, one on the way to each mode.
+/// Repetitions of the experiment. Each kind of kill runs twice, once per switch direction.
 const DEATHS: usize = 6;
-/// Between two changes of the topics.
+/// The interval between topic changes.
 const CHANGES_INTERVAL: Duration = Duration::from_millis(100);
-/// One of so many new topics stays.
+/// One in this many new topics is kept.
 const TOPICS_FOR_EACH_THAT_STAYS: usize = 5;
 
 fn other(mode: Mode) -> Mode {
@@ -48,7 +48,7 @@ fn processes(cluster: &Cluster) -> Vec<Value> {
     servers.concat().into_iter().map(|server| server["pid"].clone()).collect()
 }
 
-/// How long nobody decided, in milliseconds.
+/// Switches the mode, and returns the length of the metadata freeze in milliseconds.
 fn switch(cluster: &Cluster, load: &Load, to: Mode) -> Option<i64> {
     load.mark_fault(&format!("switch to {to}"));
     let switched = cluster.json(&format!("mode switch --to {to}"));
@@ -56,7 +56,7 @@ fn switch(cluster: &Cluster, load: &Load, to: Mode) -> Option<i64> {
     assert_eq!(switched["to"], to.to_string(), "{switched}");
     assert_eq!(switched["leaderless_partitions"], 0, "{switched}");
     wait_until_it_flows(load);
-    // Another controller may have been elected since, which does not know it.
+    // A controller that was elected after the switch does not report the freeze.
     switched["freeze_ms"].as_i64()
 }
 
@@ -70,7 +70,7 @@ struct Topics {
 struct Changes {
     accepted: usize,
     longest: Duration,
-    /// Answers that no client may ask again after.
+    /// Non-retriable errors.
     errors: Vec<String>,
     stay: BTreeSet<String>,
 }
@@ -128,8 +128,8 @@ async fn change_topics(bootstrap: &str, stop: &AtomicBool) -> Changes {
 }
 
 impl Changes {
-    /// Asks until it is done, as clients do. `done_before`: what is said where an earlier request was accepted and
-    /// its answer was lost.
+    /// Retries a request as a client would. `done_before` is the error that means that an earlier attempt succeeded but
+    /// its response was lost.
     async fn ask<R: Request + std::fmt::Debug>(
         &mut self,
         bootstrap: &str,
@@ -152,7 +152,7 @@ impl Changes {
                     self.errors.push(format!("{error} for {request:?}"));
                     return;
                 }
-                // A broker whose lease has run out does not know what has become of the request.
+                // A broker whose lease has expired does not know the request's outcome.
                 Ok(error) => {
                     unanswered |=
                         matches!(error, ErrorCode::RequestTimedOut | ErrorCode::NotController);
@@ -180,7 +180,7 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
             let mut mode = cluster.mode;
             for number in 0..switches() {
                 mode = other(mode);
-                // One of them happens while a broker is dead.
+                // One switch runs while a broker is down.
                 let lacks_broker = number == switches() / 2;
                 if lacks_broker {
                     load.mark_fault("broker 2 dies");
@@ -218,7 +218,7 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
         assert_eq!(names.collect::<BTreeSet<_>>(), changes.stay);
         assert_eq!(processes(cluster), before, "a server was restarted");
 
-        // Servers start from their old files in the mode that the cluster has now.
+        // Servers must restart in the cluster's current mode, despite their outdated config files.
         let mode = other(cluster.mode);
         if switches().is_multiple_of(2) {
             cluster.json(&format!("mode switch --to {mode}"));

@@ -1,4 +1,4 @@
-//! Data outlives versions: what an earlier version wrote is there when these binaries start on it.
+//! The current binaries start on data that earlier versions wrote, and lose none of it.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ fn assert_whole(cluster: &Cluster) {
     cluster.wait_until_in_sync();
     assert_eq!(read(cluster, "orders", 0), numbers(1, 500));
     assert_eq!(read(cluster, "orders", 1), numbers(501, 1000));
-    // It was deleted and created again: only the second one's record.
+    // The topic was deleted and recreated, so only the new record remains.
     assert_eq!(read(cluster, "again", 0), "new\n");
     let prices = cluster.kcat("-C -t prices -o beginning -e -q -K :").success();
     assert!(prices.contains("b:2\n") && prices.ends_with("a:3\n"), "{prices}");

@@ -1,4 +1,4 @@
-//! Controllers that nobody's file names: they join a running quorum, take it over, and those that founded it go.
+//! Controllers that are in no other server's configuration join a running quorum and replace the initial voters.
 
 use std::fs;
 use std::net::TcpListener;
@@ -7,7 +7,7 @@ use tests::{Background, Cluster, Mode, Program, report, with_cluster_in};
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 
-/// Starts a controller of the cluster under a new number; where it listens.
+/// Starts a controller with a new node ID, and returns its process and endpoint.
 fn newcomer(cluster: &Cluster, id: i32) -> (Background, String) {
     let ports = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
     let [endpoint, metrics] = ports.each_ref().map(|it| it.local_addr().unwrap().to_string());
@@ -20,7 +20,7 @@ fn newcomer(cluster: &Cluster, id: i32) -> (Background, String) {
         Some(("listeners", _)) => format!("listeners=CONTROLLER://{endpoint}"),
         Some(("log.dirs", _)) => format!("log.dirs={}", folder.join("data").display()),
         Some(("janus.metrics.listener", _)) => format!("janus.metrics.listener={metrics}"),
-        // Founders only: whoever joins is let in.
+        // Only the initial voters have this setting. Later ones are added to the running quorum.
         Some(("controller.quorum.voters", _)) => String::new(),
         _ => line.to_owned(),
     };
@@ -58,7 +58,7 @@ fn a_quorum_is_replaced_member_by_member_while_clients_write() {
             cluster.kill("broker 1");
             cluster.wait_for_status("it leads nothing", |it| it["brokers"][0]["leaders"] == 0);
             cluster.create_topic("afterwards", 3, &[]);
-            // One that was active registered again before it was killed.
+            // A removed controller that was active may have registered again before it was killed.
             for old in 101..=103 {
                 cluster.janus(&format!("quorum remove {old}")).run();
             }

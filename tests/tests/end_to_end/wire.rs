@@ -1,4 +1,4 @@
-//! One request and its answer on a connection that a test holds, frame by frame.
+//! Sends Kafka requests and reads their responses on a raw connection.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ pub(crate) fn frame<R: Request>(request: &R, version: i16) -> Bytes {
     kafka::encode_request(CORRELATION_ID, None, request, version).unwrap().to_bytes()
 }
 
-/// Waits for the answer to a request that was sent.
+/// Waits for the response to a request that was sent.
 pub(crate) fn answer<R: Request>(stream: &mut TcpStream, version: i16) -> R::Response {
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
@@ -22,7 +22,7 @@ pub(crate) fn answer<R: Request>(stream: &mut TcpStream, version: i16) -> R::Res
     kafka::decode_response::<R>(frame.into(), CORRELATION_ID, version).unwrap()
 }
 
-/// The answer to one request.
+/// Sends a request and returns its response.
 pub(crate) fn ask<R: Request>(stream: &mut TcpStream, request: &R, version: i16) -> R::Response {
     stream.write_all(&frame(request, version)).unwrap();
     answer::<R>(stream, version)

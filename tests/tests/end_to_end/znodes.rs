@@ -1,5 +1,5 @@
-//! What Janus leaves in ZooKeeper is what Apache Kafka 3.9 leaves there, and ZooKeeper's own client
-//! can read it and remove `/controller`. This is about one mode, so it runs in that one only.
+//! Janus writes the same znodes as Apache Kafka 3.9, and `zkCli.sh` can read them and delete `/controller`. These tests
+//! run only in ZooKeeper mode.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -25,12 +25,12 @@ const SMALL: [(&str, &str); 7] = [
     ("background.threads", "2"),
     ("num.recovery.threads.per.data.dir", "1"),
     ("log.cleaner.dedupe.buffer.size", "33554432"),
-    // Long enough for servers that wait for a processor.
+    // Long enough for servers that are starved of CPU.
     ("zookeeper.session.timeout.ms", "6000"),
     ("zookeeper.connection.timeout.ms", "60000"),
 ];
 
-/// What is asked of both clusters, in this order; then the victim is killed and started again.
+/// The commands to run on both clusters, in order, before `VICTIM` is killed and restarted.
 const COMMANDS: [(&str, &str); 9] = [
     ("kafka-topics", "--create --topic plain --partitions 3 --replication-factor 3"),
     (
@@ -59,12 +59,12 @@ const COMMANDS: [(&str, &str); 9] = [
     ),
 ];
 
-/// Runs the commands, and waits until what they began has ended.
+/// Runs the commands and waits until their effects are complete.
 fn command(bootstrap: &str, ensemble: &Ensemble) {
     for (script, words) in COMMANDS {
         kafka_tool(script, &format!("--bootstrap-server {bootstrap} {words}")).success();
     }
-    // A producer that asks for an id, as producers do unless they are told otherwise.
+    // The producer is idempotent by default, so it requests a producer ID.
     let words = format!("--bootstrap-server {bootstrap} --topic plain");
     kafka_tool("kafka-console-producer", &words).input("a\nb\n").success();
     tree_when(ensemble, "the topic is gone", |tree| {
@@ -97,7 +97,7 @@ fn is_in(state: &Value, broker: i64) -> bool {
     state["isr"].as_array().unwrap().contains(&json!(broker))
 }
 
-/// The trees of Kafka: with one broker dead, and with all of them back.
+/// Kafka's znode trees with one broker down, and after its restart.
 fn trees_of_kafka() -> [Tree; 2] {
     let folder = tempfile::tempdir().unwrap();
     let mut options = KafkaOptions::new(KafkaRelease::Kafka39);
@@ -120,7 +120,7 @@ fn trees_of_kafka() -> [Tree; 2] {
     [dead, tree_with_victim(&ensemble)]
 }
 
-/// The same of Janus.
+/// Like [`trees_of_kafka`], for Janus.
 fn trees_of_janus(cluster: &Cluster) -> [Tree; 2] {
     let ensemble = Ensemble::connect(&zookeeper_connect(cluster));
     command(&cluster.bootstrap, &ensemble);
@@ -179,7 +179,7 @@ fn soak_the_znodes_are_those_of_apache_kafka() {
     });
 }
 
-/// `zkCli.sh` of ZooKeeper itself with one command; everything that it prints.
+/// Runs one `zkCli.sh` command and returns its output.
 pub(crate) fn zk_cli(cluster: &Cluster, command: &str) -> String {
     let finished = Program::new("/usr/share/zookeeper/bin/zkCli.sh")
         .argument("-server")
@@ -232,7 +232,8 @@ fn zookeepers_own_client_reads_the_cluster_and_makes_it_elect() {
     });
 }
 
-/// Brokers hold a znode where the active controller tells them. The next one may say the same in other words.
+/// Brokers register in the ensemble that the active controller names. Its successor may list the same servers in
+/// another order.
 #[test]
 fn a_controller_that_names_the_ensemble_in_another_order_fences_nobody() {
     with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {
@@ -260,7 +261,7 @@ fn a_controller_that_names_the_ensemble_in_another_order_fences_nobody() {
         while cluster.active_controller() != 102 {
             cluster.kill("controller active");
         }
-        // Every broker has heard from it.
+        // This makes every broker receive metadata from the new controller.
         cluster.create_topic("next", 3, &[]);
         cluster.wait_until_in_sync();
         assert_eq!(epochs(), before, "a broker was taken for dead");

@@ -1,4 +1,4 @@
-//! Servers that were paused until others took their place, and are given work before they can know.
+//! Zombie servers: paused until they are replaced, they receive requests before they learn of it.
 //!
 //! The requests are sent while the server is paused, so they are the first thing that it sees.
 
@@ -21,11 +21,11 @@ use tokio::runtime::Runtime;
 
 use crate::wire;
 
-/// Names the topic by its name.
+/// A version that identifies topics by name.
 const PRODUCE_VERSION: i16 = 9;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A request to partition 0 that asks for the weakest promise: the leader's own word.
+/// A Produce request for partition 0 with `acks=1`.
 pub(crate) fn one_record(topic: &str, value: &[u8]) -> Bytes {
     let mut batch = BatchBuilder::new(0);
     batch.push_next(1, None, Some(value));
@@ -49,7 +49,7 @@ pub(crate) fn answer_of(stream: &mut TcpStream) -> ErrorCode {
 #[test]
 fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
-        // The records are from 1970.
+        // The records have timestamps from 1970, so disable retention.
         cluster.create_topic("orders", 1, &["retention.ms=-1"]);
         let leader = cluster.leader("orders", 0);
         let broker = &cluster.status()["brokers"][leader as usize - 1];
@@ -57,7 +57,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
         let mut connections: Vec<TcpStream> =
             (0..8).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
 
-        // Alive, it acknowledges: the request is as it should be.
+        // Check that the request is valid: the leader acknowledges it before the pause.
         connections[0].set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         connections[0].write_all(&one_record("orders", b"before")).unwrap();
         assert_eq!(answer_of(&mut connections[0]), ErrorCode::None);
@@ -110,7 +110,7 @@ fn a_controller_that_was_replaced_decides_nothing_when_it_resumes() {
     });
 }
 
-/// A connection that is open before anything happens.
+/// Opens a connection in advance, before the fault.
 fn connect_to(cluster: &Cluster, controller: i64, runtime: &Runtime) -> ControllerClient {
     let status = cluster.status();
     let controllers = status["controllers"].as_array().unwrap();

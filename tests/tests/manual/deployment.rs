@@ -1,10 +1,10 @@
-//! The configuration files in the manual say only what servers understand.
+//! Servers accept the manual's configuration files without warnings.
 
 use std::path::Path;
 
 use config::{Role, Server, Settings};
 
-/// What a server of this role reads. A secret is there, which the files only name.
+/// Loads a file as a server of this role would, with a temporary secret file.
 fn load(role: &str, file: &Path) -> Settings {
     let role = if role == "broker" { Role::Broker } else { Role::Controller };
     let secret = tempfile::NamedTempFile::new().unwrap();

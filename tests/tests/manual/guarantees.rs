@@ -1,4 +1,4 @@
-//! The guarantees name what checks them, and the checker's exemptions quote what allows them.
+//! Each documented guarantee names its check, and each exemption in the checker quotes the text that allows it.
 
 use std::fs::read_to_string;
 

@@ -22,7 +22,7 @@ const LATENCY_US_MAX: u64 = 600_000_000;
 /// State shared by the producer and the consumer of one load.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// The load's clock: intended times count from here.
+    /// The origin of all scheduled send times.
     pub begin: Instant,
     /// Records that the consumer has seen.
     pub received: AtomicU64,
@@ -65,7 +65,7 @@ pub(super) fn latency_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are constant")
 }
 
-/// Settings of the consumer; what is not here is librdkafka's default.
+/// The consumer settings that override librdkafka's defaults.
 pub(crate) fn settings() -> Settings {
     [
         ("enable.auto.commit", "false"),
@@ -78,7 +78,7 @@ pub(crate) fn settings() -> Settings {
     .into()
 }
 
-/// A consumer that has all partitions of a topic, from the beginning.
+/// Creates a consumer that is assigned all partitions of a topic, from the beginning.
 pub(crate) fn assigned(
     bootstrap: &Bootstrap,
     topic: &str,

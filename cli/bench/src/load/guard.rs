@@ -2,7 +2,7 @@
 
 use super::payload::Header;
 
-/// Counts what came out of every partition of a load.
+/// Tracks the records consumed from each partition.
 #[derive(Debug)]
 pub(crate) struct Guard {
     run: u64,

@@ -5,8 +5,8 @@
 //!     meter: from the first record that counts to the last one consumed
 //! ```
 //!
-//! Connections, leaders and consumer positions exist before the meter starts: one record for each
-//! partition has gone through by then.
+//! One priming record per partition is produced and consumed before the meter starts, which establishes connections,
+//! leaders and consumer positions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -45,13 +45,13 @@ const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for consuming the priming records, which are sent before the meter starts.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// At a fixed rate the first records do not count for latencies.
+/// The initial period of a fixed-rate load that is excluded from the latencies.
 const LATENCY_SKIPPED: Duration = Duration::from_secs(2);
 
 /// How fast records are sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pace {
-    /// As fast as the cluster takes them.
+    /// Unthrottled.
     FlatOut,
     /// At a fixed rate, regardless of the cluster's response times (open loop).
     PerSecond(u32),
@@ -70,7 +70,7 @@ pub(crate) enum Batching {
     OneRecord,
 }
 
-/// One load.
+/// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub value_bytes: usize,
@@ -84,7 +84,7 @@ pub(crate) struct Load {
     pub records_max: u64,
     /// The time limit of the load.
     pub seconds_max: u64,
-    /// In addition to those of every topic.
+    /// Topic configs in addition to the common ones.
     pub topic_settings: &'static [(&'static str, &'static str)],
     pub afterwards: Afterwards,
 }
@@ -135,7 +135,7 @@ impl Load {
         }
     }
 
-    /// Runs it on a topic of its own.
+    /// Runs the load on a new topic.
     pub(crate) async fn run(&self, bootstrap: &Bootstrap, servers: Vec<Server>) -> Result<Outcome> {
         let topic = self.create_topic(bootstrap).await?;
         write_back().await?;
@@ -149,7 +149,7 @@ impl Load {
         Topic::create(bootstrap, &name(), self.partitions, self.topic_settings).await
     }
 
-    /// Runs it on an empty topic.
+    /// Runs the load on an empty topic.
     pub(crate) async fn run_on(&self, topic: &Topic, servers: Vec<Server>) -> Result<Outcome> {
         let load = *self;
         topic
@@ -288,13 +288,13 @@ pub(crate) async fn write_back() -> Result<()> {
     Ok(tokio::task::spawn_blocking(rustix::fs::sync).await?)
 }
 
-/// A name that no topic of this process has had.
+/// A topic name that is unique within this process.
 pub(crate) fn name() -> String {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     format!("bench-{}", NUMBER.fetch_add(1, Ordering::Relaxed))
 }
 
-/// A number that no other load of this process has.
+/// A run ID that is unique within this process.
 pub(crate) fn new_run() -> u64 {
     static NUMBER: AtomicU64 = AtomicU64::new(1);
     NUMBER.fetch_add(1, Ordering::Relaxed)

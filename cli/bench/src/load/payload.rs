@@ -1,16 +1,15 @@
 //! Record values: a header with the run ID, sequence number and scheduled send time, then JSON event text.
 
-/// Run, sequence in its partition, intended time: eight bytes each.
+/// Run ID, per-partition sequence number and scheduled send time: eight bytes each.
 pub(crate) const HEADER_BYTES: usize = 24;
 
-/// How many different texts there are. A prime: a partition sees all of them before one comes again,
-/// so that no batch contains the same text twice.
+/// The number of distinct texts. It is prime, so each partition cycles through all of them and no batch repeats one.
 const TEXTS: usize = 1021;
 
 /// The header at the start of a record's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// Which load it belongs to.
+    /// The ID of the load that produced the record.
     pub run: u64,
     /// Counts from 0 in every partition.
     pub sequence: u64,
@@ -19,7 +18,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// `None`: too short to be a record of ours.
+    /// `None` if the value is shorter than a header.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let word = |index: usize| {
             let part = bytes.get(8 * index..8 * index + 8)?;
@@ -63,7 +62,7 @@ impl Values {
     }
 }
 
-/// At least `bytes` of JSON, about half of it random: it compresses as events of applications do.
+/// At least `bytes` of JSON. About half is random, for a realistic compression ratio.
 fn event(random: &mut Random, bytes: usize) -> String {
     const ACTIONS: [&str; 4] = ["page_view", "add_to_cart", "checkout", "search"];
     const PLACES: [&str; 4] = ["Lisbon", "Nairobi", "Osaka", "Valparaiso"];

@@ -125,7 +125,7 @@ pub(crate) struct Producer {
     commits: u64,
 }
 
-/// Settings of the producer; what is not here is librdkafka's default.
+/// The producer settings that override librdkafka's defaults.
 pub(crate) fn settings(load: &Load) -> Settings {
     let mut settings = load.batching.settings();
     settings.extend([
@@ -210,7 +210,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends until the load has its records or its time is over.
+    /// Sends until the load's record limit or time limit is reached.
     pub(crate) fn send_load(
         &mut self,
         load: &Load,

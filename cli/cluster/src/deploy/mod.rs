@@ -102,7 +102,7 @@ impl Deployment {
         Ok(Self { zookeeper_logins: logins.transpose()?.unwrap_or_default(), ..self })
     }
 
-    /// Creates those that are missing.
+    /// Creates any missing credentials.
     fn write_credentials(&self, directory: &Path) -> Result<Option<SecurityFiles>> {
         let secret = keep(&directory.join("secret"), &random_secret())?;
         let hosts = description::names(&self.hosts);

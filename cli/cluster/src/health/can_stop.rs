@@ -17,7 +17,7 @@ use crate::status::{BrokerState, ControllerRole, Status};
 #[derive(Debug)]
 pub struct StopCheck {
     pub status: Status,
-    /// What would break. Those that waiting does not resolve come first.
+    /// The outages that stopping would cause. Those that waiting cannot resolve come first.
     pub blockers: Vec<String>,
     /// Whether only `allow_downtime` resolves the first blocker.
     pub lacks_redundancy: bool,

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::Health;
 use crate::status::{BrokerState, Status};
 
-/// A controller replaces the leaders of a killed broker in less.
+/// Longer than the controller needs to move leadership off a killed broker.
 const GRACE: Duration = Duration::from_millis(300);
 
 /// A cluster whose status can be taken.

@@ -34,7 +34,7 @@ use crate::view::View;
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How many times slower than the first broker another server may be.
 const LATENCY_FACTOR: u32 = 4;
-/// For all metadata, from a server that has just responded.
+/// The timeout for fetching all metadata from a server that has just responded.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many brokers receive DescribeQuorum. Any one of them may be partitioned from the controllers.
 const RELAYS_MAX: usize = 3;
@@ -429,7 +429,7 @@ impl<'a> Round<'a> {
         if listed.len() != 1 {
             listed.iter().for_each(|address| self.ask_zookeeper(address));
         } else if !self.seen.resolved_ensembles.contains_key(&connect) {
-            // A single name may stand for the whole ensemble.
+            // A single DNS name may resolve to all servers of the ensemble.
             self.seen.resolved_ensembles.insert(connect.clone(), listed.clone());
             self.pending.push(Box::pin(async move {
                 let servers = timeout(limit, servers_behind(&listed[0])).await;
@@ -452,7 +452,7 @@ impl<'a> Round<'a> {
         request: BoxFuture<'a, Result<T, Failure>>,
         wrap: fn(String, Result<T, Failure>) -> Response,
     ) {
-        // The request to a broker limits each of its round trips.
+        // A broker request already has a timeout for each round trip.
         let limit = if role == Role::Broker {
             METADATA_TIMEOUT.max(self.response_timeout)
         } else {
@@ -472,15 +472,16 @@ impl<'a> Round<'a> {
         }));
     }
 
-    /// A later request may need its own login, so the limit grows with the time that the first one took.
-    /// Requests that start late end a third of a timeout after the first ones, but get half of it at least.
+    /// The timeout of the next request. It grows with the first request's latency, because each may need to
+    /// authenticate. A late request ends at 4/3 of the response timeout into the round, but gets at least half of that
+    /// timeout.
     fn limit(&self) -> Duration {
         let full = self.response_timeout;
         let limit = (full * 4 / 3).saturating_sub(self.start.elapsed()).clamp(full / 2, full);
         (self.latency.unwrap_or_default() * LATENCY_FACTOR).min(METADATA_TIMEOUT).max(limit)
     }
 
-    /// Reads the partitions from the active controller, or else from the best informed broker.
+    /// Reads the partitions from the active controller, or else from the most up-to-date broker.
     async fn fetch_metadata(self) -> Observation {
         let Self { mut seen, connections, credentials, .. } = self;
         let broker = self.current_broker.or(self.first_broker);

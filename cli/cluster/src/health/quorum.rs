@@ -15,7 +15,7 @@ const RAFT: &str = "raft";
 /// What is known about the controllers.
 #[derive(Debug)]
 pub(super) struct Controllers {
-    /// The best informed response of a controller.
+    /// The most authoritative controller response.
     pub reply: Option<DescribeQuorumReply>,
     pub active: Option<ActiveController>,
     pub quorum: Option<QuorumStatus>,
@@ -32,7 +32,7 @@ pub(super) struct Controllers {
 
 /// The command that gives a running controller a vote, if it has none in a raft quorum.
 ///
-/// A vote belongs to a node ID and a disk. `is_members_disk` says whether the controller runs on the member's disk.
+/// A voter is identified by its node ID and directory ID. `is_members_disk` checks that the directory IDs match.
 pub(crate) fn missing_vote(
     id: i32,
     endpoint: &str,
@@ -173,7 +173,7 @@ impl Controllers {
     }
 }
 
-/// A member's disk has the membership in its log. A new disk has not, because no leader replicates to it.
+/// Detects a replaced disk: its log lacks the voter set, because no leader replicates to it.
 fn knows_its_membership(own: &DescribeQuorumReply, member: &ControllerView) -> bool {
     let itself = own.members.iter().find(|it| it.id == own.answered_by);
     own.mode != RAFT || itself.map(|it| &it.directory_id) == member.directory_id.as_ref()

@@ -32,7 +32,7 @@ struct TransactionRow {
     /// This and the following fields are empty if the ID could not be described.
     producer_epoch: Option<i16>,
     timeout_ms: Option<i32>,
-    /// Of the open transaction.
+    /// The start time of the open transaction.
     start_time_ms: Option<i64>,
     partitions: Vec<String>,
     partitions_all: usize,

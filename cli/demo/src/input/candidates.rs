@@ -14,7 +14,7 @@ pub(super) struct Sample {
     pub text: String,
 }
 
-/// Why a cell has no value.
+/// Why a cell cannot be parsed.
 #[derive(Debug)]
 pub(super) enum Mismatch {
     /// It has none of the formats.
@@ -27,7 +27,7 @@ pub(super) enum Mismatch {
 #[derive(Debug, Clone)]
 pub(super) struct Candidates<F> {
     fitting: Vec<F>,
-    /// Each with the cell that it did not fit.
+    /// The eliminated formats, each with the cell that it failed to parse.
     ruled_out: Vec<(F, Sample)>,
     /// The first cell whose value depended on the format.
     ambiguous: Option<Sample>,

@@ -8,10 +8,10 @@ use super::InputError;
 use super::rows::{Cell, Row};
 use super::times::time_of_day;
 
-/// What a column can mean.
+/// The field that a column maps to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Who bought.
+    /// The customer ID.
     Customer,
     /// The day, if the time column has only the time of day.
     Date,
@@ -19,7 +19,7 @@ pub enum Role {
     Time,
     /// The product name. Without it there are no product statistics.
     Product,
-    /// How many; 1 where there is no such column.
+    /// Defaults to 1 if the column is missing.
     Quantity,
     /// The row's total.
     Amount,
@@ -290,7 +290,7 @@ impl Columns {
             Cell::Text(text) => text.clone(),
             Cell::Number(number) => number.to_string(),
         };
-        // Spreadsheets that were made through floating point write customers as 17850.0.
+        // Spreadsheets that store IDs as floats export them as 17850.0.
         let whole = text.strip_suffix(".0").filter(|digits| {
             matches!(role, Role::Customer | Role::Order)
                 && !digits.is_empty()

@@ -1,4 +1,4 @@
-//! The number and time formats of a file. Each column has one, which all its rows decide together.
+//! Infers each column's number or time format from all of its rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,10 @@ use super::numbers::{self, DecimalMark};
 use super::rows::{Cell, Row};
 use super::times::{DateOrder, ParsedTime, TimeFormat};
 
-/// Enough to show that a file has several.
+/// How many distinct currencies are tracked, enough to report that a file mixes them.
 const CURRENCIES_MAX: usize = 4;
 
-/// What the rows that were read say about the formats.
+/// The formats that fit the rows read so far.
 #[derive(Debug, Clone)]
 pub(super) struct Formats {
     decimal_mark: Option<DecimalMark>,

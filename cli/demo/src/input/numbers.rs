@@ -19,7 +19,7 @@ const UNITS: [&str; 24] = [
     "aud", "brl", "cad", "chf", "cny", "dkk", "eur", "euro", "ft", "gbp", "inr", "jpy", "kr", "kč",
     "lei", "nok", "pcs", "pln", "rs", "sek", "usd", "zł", "грн", "руб",
 ];
-/// Longer words before a number are no currency.
+/// The maximum length of a currency prefix.
 const PREFIX_LETTERS_MAX: usize = 4;
 
 impl FromStr for DecimalMark {
@@ -62,7 +62,7 @@ pub(super) fn unit(text: &str) -> Option<&str> {
 struct Parts<'a> {
     is_negative: bool,
     unit: &'a str,
-    /// With their separators and exponent.
+    /// Includes the separators and the exponent.
     digits: &'a str,
 }
 

@@ -19,7 +19,7 @@ const HEAD_LINES_MAX: usize = 50;
 /// How many different keys of an NDJSON file are columns.
 const KEYS_MAX: usize = 1000;
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// Follows the last line. Text has no zero bytes, so a cell with one has an unclosed quote.
+/// A sentinel after the last line. Text has no NUL bytes, so a cell that contains it has an unclosed quote.
 const END: &str = "\0";
 const UNCLOSED_QUOTE: &str = "a quote is never closed; close or remove it";
 
@@ -267,7 +267,7 @@ fn cells(record: &csv::StringRecord) -> Vec<String> {
     unquoted.map(normalize).collect()
 }
 
-/// Makes values equal that look equal.
+/// Normalizes text so that values that look the same compare equal.
 fn normalize(text: &str) -> String {
     if text.is_ascii() {
         return text.trim().to_owned();

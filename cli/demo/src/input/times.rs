@@ -40,7 +40,7 @@ const DATES: [&str; 18] = [
     "%B %d, %Y",
 ];
 const CLOCKS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
-/// Excludes a two-digit year that was read as a whole one.
+/// Plausible years. Rejects a two-digit year that was parsed as a full year.
 const YEARS: RangeInclusive<i16> = 1950..=2200;
 /// The spreadsheet serial numbers of the years 1970 to 2099.
 const SERIAL_DAYS: Range<f64> = 25_569.0..73_051.0;

@@ -1,9 +1,9 @@
-//! What the shop sells, how popular each thing is, and what goes with what.
+//! The product catalogue: prices, popularity and related products.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// A category: its name, the category of what goes with it, and its products with their prices.
+/// A category's name, the index of its related category, and its products with their prices.
 type Category = (&'static str, usize, [(&'static str, f64); 12]);
 
 const PHONE_ACCESSORIES: usize = 1;
@@ -158,17 +158,16 @@ const CATEGORIES: [Category; 8] = [
 /// Zipf's exponent: the product of rank n is clicked in proportion to 1 / n^1.05.
 const POPULARITY_EXPONENT: f64 = 1.05;
 
-/// How many others a product goes with.
+/// The number of related products per product.
 const COMPANIONS: usize = 3;
 
-/// One thing to buy.
 #[derive(Debug, Clone)]
 pub(super) struct Product {
     /// Its name, unique.
     pub name: &'static str,
     /// Its category's name.
     pub category: &'static str,
-    /// The price of one.
+    /// The unit price.
     pub price: f64,
     /// Products that people who buy this one often add.
     pub companions: [usize; COMPANIONS],
@@ -209,7 +208,7 @@ impl Catalogue {
         Catalogue { products, popularity, by_rank, by_price }
     }
 
-    /// A product by popularity.
+    /// Samples a product by popularity.
     pub(super) fn popular(&self, random: &mut StdRng) -> usize {
         self.by_rank[self.popularity.sample(random)]
     }

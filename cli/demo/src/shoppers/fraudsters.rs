@@ -20,21 +20,20 @@ const HONEST_TRANSACTIONS_MIN: u64 = 50;
 pub enum Pattern {
     /// Many small purchases within minutes, to find out whether a stolen card works.
     CardTesting,
-    /// One or two purchases far beyond the customer's habit, from elsewhere.
+    /// One or two purchases far above the customer's usual spending, from elsewhere.
     AccountTakeover,
-    /// A handful of ordinary purchases in a hurry.
+    /// Several ordinary purchases in quick succession.
     Velocity,
     /// Some larger purchases while the customer sleeps.
     Night,
 }
 
 impl Pattern {
-    /// All four.
     pub const ALL: [Pattern; 4] =
         [Pattern::CardTesting, Pattern::AccountTakeover, Pattern::Velocity, Pattern::Night];
 }
 
-/// One theft: when its purchases happen, what they cost, how likely its traces are.
+/// The timing and amounts of one theft's purchases, and the probability of each fraud signal.
 struct Theft {
     first_ms: i64,
     purchases: usize,
@@ -160,7 +159,7 @@ fn commit(shop: &mut Shoppers, victim: usize, pattern: Pattern, theft: Theft) {
     }
 }
 
-/// Something that costs about this much, or something cheap.
+/// Picks an item that costs about `amount`, or a cheap one for `None`.
 fn item(shop: &mut Shoppers, amount: Option<f64>) -> Item {
     let number = match amount {
         None => shop.catalogue.cheap(&mut shop.random),

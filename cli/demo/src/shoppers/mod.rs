@@ -38,7 +38,7 @@ const ABANDONMENT: f64 = 0.55;
 /// Products above this price are bought one at a time.
 const SEVERAL_BELOW: f64 = 260.0;
 
-/// How busy each hour of the day is, 1 on average by day.
+/// The relative traffic in each hour. The daytime average is about 1.
 const HOURS: [f64; 24] = [
     0.25, 0.12, 0.06, 0.05, 0.05, 0.10, 0.30, 0.60, 0.9, 1.1, 1.2, 1.2, 1.3, 1.2, 1.1, 1.1, 1.1,
     1.1, 1.2, 1.4, 1.6, 1.6, 1.2, 0.6,
@@ -62,10 +62,9 @@ struct Customer {
     mean_amount: f64,
 }
 
-/// An event to come, with what only the generator knows about it.
+/// A scheduled event with its fraud label.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Planned {
-    /// What happens.
     pub event: Event,
     /// The fraud that this purchase is part of, if it is one.
     pub label: Option<Pattern>,
@@ -251,7 +250,7 @@ impl Shoppers {
         }
     }
 
-    /// People buy several of what is cheap.
+    /// Samples a quantity. Only cheap products are bought in multiples.
     fn quantity(&mut self, price: f64) -> f64 {
         if price > SEVERAL_BELOW {
             return 1.0;
@@ -263,7 +262,7 @@ impl Shoppers {
         }
     }
 
-    /// Country and device of a visit: the usual ones, a journey, or a new telephone.
+    /// Picks the country and device of a visit. Customers occasionally travel or use a new device.
     fn whereabouts(&mut self, customer: usize) -> (&'static str, String) {
         let customer = &mut self.customers[customer];
         let country = if self.random.random_bool(0.03) {

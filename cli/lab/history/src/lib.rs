@@ -25,7 +25,7 @@ pub type Key = u32;
 /// A record's value, unique within its key.
 pub type Value = u64;
 
-/// Whether an operation took place. A send that timed out is `Info`, never `Fail`: it may yet land.
+/// Whether an operation took place. A send that timed out is `Info`, never `Fail`: it may still be appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// It took place.
@@ -39,9 +39,9 @@ pub enum Outcome {
 /// Whether the history ends with a read of every partition from beginning to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FinalRead {
-    /// It does: what must be in the log and is not part of that read is lost, also if it was read before.
+    /// A record that must be in the log but is missing from the final read is lost, even if it was read earlier.
     Complete,
-    /// It does not: only gaps below the highest record read count as lost.
+    /// Only gaps below the highest record read count as lost.
     Partial,
 }
 
@@ -50,7 +50,7 @@ pub enum FinalRead {
 pub struct Send {
     /// The partition.
     pub key: Key,
-    /// The offset that the acknowledgement named, if there was one.
+    /// The acknowledged offset, if any.
     pub offset: Option<i64>,
     /// The value sent.
     pub value: Value,
@@ -119,7 +119,8 @@ pub enum Action {
     Transaction(Vec<Step>),
     /// It assigned keys to itself manually. Keys that it already had keep their positions.
     Assign(Vec<Key>),
-    /// Its group gave it these keys; from here on it may read records again, or skip those that another member read.
+    /// Its group assigned it these keys; from here on it may read records again, or skip those that another member
+    /// read.
     Subscribe(Vec<Key>),
 }
 
@@ -128,9 +129,7 @@ pub enum Action {
 pub struct Operation {
     /// The producer or consumer that issued it.
     pub process: u32,
-    /// How it ended.
     pub outcome: Outcome,
-    /// What it was.
     pub action: Action,
 }
 
@@ -194,7 +193,7 @@ impl History {
         History::default()
     }
 
-    /// The key of this name; makes one when the name is new.
+    /// Returns the key for a name, and creates it if it is new.
     pub fn key(&mut self, name: &str) -> Key {
         if let Some(key) = self.keys.get(name) {
             return *key;
@@ -248,7 +247,7 @@ impl History {
         &self.operations
     }
 
-    /// All operations, to be changed in place (planted faults).
+    /// Mutable access, for tests that inject anomalies.
     pub fn operations_mut(&mut self) -> &mut Vec<Operation> {
         &mut self.operations
     }

@@ -9,16 +9,16 @@ use super::{Action, FinalRead, History, Key, Operation, Outcome, Verdict};
 
 #[derive(Default)]
 struct Consumer {
-    /// The place of the last record of each key.
+    /// The position in the version order of the last record read from each key.
     places: HashMap<Key, usize>,
     subscribed: bool,
 }
 
-/// One key, by place.
+/// One partition's records, indexed by position in the version order.
 struct Log<'a> {
     name: &'a str,
     versions: &'a KeyVersions,
-    /// The places that a consumer must not pass over, in order. A record that nobody read counts as lost, not as skipped.
+    /// The positions that a consumer must not skip, sorted. A record that no consumer read counts as lost instead.
     required: Vec<usize>,
     /// Whether a member of the group received the record, or was already reported for skipping it.
     delivered: Vec<bool>,
@@ -106,7 +106,7 @@ fn follow(
 }
 
 impl Log<'_> {
-    /// The required places strictly between two others.
+    /// The required positions strictly between `from` and `to`.
     fn required_between(&self, from: usize, to: usize) -> &[usize] {
         let later = &self.required[self.required.partition_point(|it| *it <= from)..];
         &later[..later.partition_point(|it| *it < to)]
@@ -114,7 +114,7 @@ impl Log<'_> {
 
     fn is_jump(&self, from: usize, to: usize) -> bool {
         if to <= from {
-            // A consumer rightly returns to an offset that was overwritten, which is reported as inconsistent.
+            // Rereading an overwritten offset is legal. The overwrite is reported as inconsistent.
             return !self.versions.slots[to].is_contested;
         }
         from + 1 < to && !self.required_between(from, to).is_empty()

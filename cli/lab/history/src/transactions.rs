@@ -74,7 +74,7 @@ fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Ve
 #[derive(Default)]
 struct Consumed {
     committed: HashSet<Value>,
-    /// By transactions whose outcome the history does not reveal.
+    /// Values consumed by transactions with an unknown outcome.
     possibly: HashSet<Value>,
     /// The lowest offset that any transaction polled.
     first: Option<i64>,

@@ -28,7 +28,7 @@ impl Finding {
     }
 }
 
-/// How many missing records are named one by one.
+/// The maximum number of missing records that are listed individually.
 const MISSING_MAX: usize = 1000;
 
 /// A record that must be in the log and is not.
@@ -36,7 +36,7 @@ const MISSING_MAX: usize = 1000;
 pub struct Missing {
     /// The name of its key.
     pub key: String,
-    /// The offset that its acknowledgement named.
+    /// The acknowledged offset.
     pub offset: Option<i64>,
     /// The record's value.
     pub value: Value,
@@ -77,7 +77,7 @@ pub struct Verdict {
     pub missing: Vec<Missing>,
     /// Values at more than one offset of a key.
     pub duplicated: Finding,
-    /// Order broken: a producer's later record before its earlier one, or a reader that went back.
+    /// Ordering violations: a producer's records out of send order, or a consumer that moved backwards.
     pub reordered: Finding,
     /// Values that were read but never produced.
     pub phantom: Finding,

@@ -12,7 +12,7 @@ use super::{Action, History, Key, Operation, Outcome, Value, Verdict};
 pub(super) struct Version {
     /// The operation that sent it, as an index into the history.
     pub writer: Option<u32>,
-    /// A poll that certainly took place returned it.
+    /// Whether a successful poll returned it.
     pub read: bool,
     /// Whether the history's last reader, which does the final read, received it.
     pub read_last: bool,
@@ -22,7 +22,7 @@ pub(super) struct Version {
     offset: Option<i64>,
     /// The place of its first occurrence.
     pub first: Option<u32>,
-    /// The offset there.
+    /// The offset of its first occurrence.
     first_offset: i64,
     /// The place of its last occurrence.
     pub last: u32,

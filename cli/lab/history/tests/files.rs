@@ -7,7 +7,7 @@ fn check(text: &str) -> Verdict {
     history::check(&history, FinalRead::Partial)
 }
 
-/// Asserts that exactly these anomalies break the history.
+/// Asserts that the checker reports exactly these violations.
 fn finds(text: &str, expected: &[&str]) {
     let verdict = check(text);
     let found: Vec<_> = verdict.violations().map(|(name, _)| name).collect();

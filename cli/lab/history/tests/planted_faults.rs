@@ -21,7 +21,7 @@ fn operation(process: u32, outcome: Outcome, action: Action) -> Operation {
     Operation { process, outcome, action }
 }
 
-/// Producers in turn, then readers that each read everything in polls of a random size.
+/// A valid history: producers take turns, then each consumer reads everything in polls of random size.
 fn clean(random: &mut StdRng) -> History {
     let mut history = History::new();
     let keys: Vec<u32> = (0..KEYS).map(|key| history.key(&format!("orders-{key}"))).collect();
@@ -168,7 +168,7 @@ fn abort(history: &mut History, random: &mut StdRng) {
     send_of(history, value_at(key, offset)).outcome = Outcome::Fail;
 }
 
-/// Two neighbours changed places for every reader; the acknowledgements did not.
+/// Every consumer sees two adjacent records swapped, but the acknowledged offsets are unchanged.
 fn swap(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     for record in records_of(history, key).flatten() {
@@ -334,7 +334,7 @@ fn these_anomalies_give_their_findings_and_no_others() {
         (append_a_phantom, &["phantom"]),
         (|history, random| hand_over(history, random, 1), &["skipped"]),
         (|history, random| expire(history, random, 1), &["lost"]),
-        // These plant two anomalies.
+        // These inject two anomalies.
         (replace, &["lost", "inconsistent"]),
         (misplace, &["lost", "phantom"]),
         // The acknowledged offset of a value counts as a second copy.

@@ -122,7 +122,7 @@ struct Examined {
     translation: Translation,
     /// `None` if the configuration or the ensemble cannot be read.
     handover: Option<Handover>,
-    /// Of the broker's listeners.
+    /// The ports of the broker's listeners.
     ports: Vec<u16>,
     findings: Findings,
 }
@@ -212,7 +212,7 @@ impl Plan {
                 (key, value) => properties.insert(key.trim().into(), value.trim().into()),
             };
         }
-        // Other variables stay, so that the new files contain no passwords.
+        // Other config provider variables stay unresolved, so that the new files contain no passwords.
         let mut resolved = config::providers::resolve_all(&properties, config::environment())
             .map_err(|error| Usage::new(format!("{}: {error}", self.config.display())))?;
         properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));

@@ -32,7 +32,7 @@ pub(super) struct Additions<'a> {
 
 #[derive(Debug)]
 pub(super) struct Translation {
-    /// For a broker, and the source of the controller's.
+    /// The broker's properties, from which the controller's are derived.
     all: Properties,
     controller_listener: &'static str,
     inter_broker_listener: String,

@@ -150,7 +150,7 @@ fn value(record: &Record) -> Value {
         Record::ClientQuota(it) if it.values.is_empty() => Value::Null,
         Record::ClientQuota(it) => json!(it.values),
         Record::UserCredential(it) => it.credential.as_ref().map_or(Value::Null, |credential| {
-            // A hash with a key of this process shows a change, and is useless for guessing the password.
+            // A hash with a per-process key reveals a change without helping to guess the password.
             static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
             let keys = format!("[hidden {:016x}]", KEY.hash_one(credential.encode()));
             json!({ "iterations": credential.iterations, "keys": keys })

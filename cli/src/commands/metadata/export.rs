@@ -43,7 +43,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// How new the export is.
+    /// The metadata position of the export.
     pub(crate) fn position(&self) -> Position {
         let epoch = ControllerEpoch { generation: self.generation, term: self.term };
         Position { epoch, offset: self.offset }

@@ -125,7 +125,7 @@ fn configurations(export: &ClusterImage) -> Vec<(String, Command)> {
     alter.collect()
 }
 
-/// ACLs, denials first, then users and quotas. Existing users keep their passwords, so the operator is not locked out.
+/// ACLs, DENY first, then users and quotas. Existing users keep their passwords, so the operator is not locked out.
 fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
     const ACLS_PER_COMMAND: usize = 32;
     let mut acls = export.acls.find(&AclFilter::default());

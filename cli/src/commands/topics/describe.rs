@@ -60,7 +60,7 @@ struct Partition {
     replicas: Vec<i32>,
     isr: Vec<i32>,
     offline_replicas: Vec<i32>,
-    /// Of the leader's replica.
+    /// The size of the leader's replica.
     size_bytes: Option<u64>,
 }
 

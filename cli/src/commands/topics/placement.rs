@@ -166,7 +166,7 @@ impl Move {
     }
 }
 
-/// The controller decides each partition on its own, so it would start a part of an invalid plan.
+/// The controller validates each partition separately, so it would apply part of an invalid plan.
 fn check_targets(layout: &Layout, moves: &[Placement]) -> Result<()> {
     for planned in moves {
         if BTreeSet::from_iter(&planned.replicas).len() < planned.replicas.len() {

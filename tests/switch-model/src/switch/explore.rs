@@ -1,4 +1,4 @@
-//! A world's beginning, all its next steps, and what must hold in every state.
+//! The initial state, transitions and invariants of the switch model.
 
 use super::{
     Act, BROKEN, BROKERS, CONTROLLERS, Controller, ENSEMBLE, Life, ModeRecord, NONE, Position,
@@ -73,7 +73,7 @@ impl Model for Switch {
             }
             self.fail(world, c, take);
         }
-        // A broker hears from anybody who believes that he is active.
+        // A broker may receive metadata from any controller that considers itself active.
         for c in 0..CONTROLLERS as u8 {
             if world.controllers[c as usize].act == Act::Standby {
                 continue;
@@ -120,8 +120,7 @@ impl Model for Switch {
         if world.broken > 0 {
             return Some(BROKEN[world.broken as usize]);
         }
-        // An ensemble that was lost or restored may still say that it serves. Nobody must
-        // believe it.
+        // A lost or restored ensemble may still claim to be serving. Controllers must ignore that claim.
         let newest = world.stores.iter().map(|store| store.mode.generation).max();
         let counts = |s: usize| {
             !(self.bounds.recovery || self.bounds.old_ensemble)

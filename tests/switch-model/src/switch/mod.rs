@@ -1,8 +1,8 @@
-//! Three controllers, an ensemble, raft groups, brokers that follow; and the steps of a switch.
+//! Models a mode switch with three controllers, an ensemble, raft groups, and brokers that follow the metadata.
 //!
-//! What a controller decides is asked of `metadata::switch`, as the real ones do. `Rules` says which of its
-//! answers a mutant ignores. Here is what a world consists of; `steps` has what may happen next, `explore` the
-//! order and the judgement, `worlds` the worlds and mutants that are run.
+//! Controller decisions come from the production code in `metadata::switch`, and `Rules` selects those that a mutant
+//! ignores. This module defines the state, `steps` the transitions, `explore` the invariants, and `worlds` the
+//! configurations and mutants.
 
 mod explore;
 mod steps;
@@ -14,7 +14,7 @@ use metadata::switch::{Hint, Seen, StoreId};
 
 pub(crate) use worlds::run;
 
-/// A store, as `metadata::switch` is told of it.
+/// A store ID for `metadata::switch`.
 #[derive(Clone, Copy, PartialEq)]
 struct Name(u8);
 
@@ -66,8 +66,7 @@ impl Controller {
 
 const CONTROLLERS: usize = 3;
 const BROKERS: usize = 2;
-/// Store 0 is the ZooKeeper ensemble, the others are raft groups in the order of their
-/// founding.
+/// Store 0 is the ZooKeeper ensemble. The others are raft groups, in bootstrap order.
 const STORES: usize = 3;
 const ENSEMBLE: u8 = 0;
 
@@ -76,7 +75,7 @@ const NONE: u8 = 9;
 /// The image of a copy that was interrupted half way. Real images are numbered from 1.
 const TORN: u8 = 0;
 
-/// The durable record that decides. Generation 0: the store is empty.
+/// The durable record that determines which store serves. Generation 0 means that the store is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct ModeRecord {
     generation: u8,
@@ -86,9 +85,8 @@ struct ModeRecord {
     next: u8,
 }
 
-/// Where somebody is in the history of the metadata. The image is its number of changes: every
-/// change is decided on the one before, so two images with the same number are the same, unless
-/// somebody committed where he must not (which is what the model looks for).
+/// A position in the metadata history. An image is represented by its number of changes. Each change builds on the
+/// previous one, so equal numbers mean equal images, unless there was an illegal commit, which the model checks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Position {
     generation: u8,
@@ -102,11 +100,10 @@ struct Store {
     image: u8,
     term: u8,
     leader: u8,
-    /// While this is a copy: up to where its leader has followed the source.
+    /// While this store is a target: the source position that its leader has copied.
     copied: Position,
-    /// The newest image that a leader of this copy ever confirmed. Confirmations may come late,
-    /// from a leader that has been replaced: whatever was confirmed once may be believed at any
-    /// time.
+    /// The newest image that any leader of this target has confirmed. A confirmation may arrive arbitrarily late, even
+    /// from a deposed leader.
     confirmed: u8,
 }
 
@@ -114,11 +111,11 @@ struct Store {
 enum Life {
     Up,
     Down,
-    /// Never comes back.
+    /// Permanently failed.
     Gone,
 }
 
-/// What a controller does that believes it is the active one.
+/// A controller's activity. In every state but `Standby`, it considers itself active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Act {
     Standby,
@@ -133,15 +130,14 @@ enum Act {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Controller {
     life: Life,
-    /// The hint on its disk: the store that served when it last knew, and under which
-    /// generation.
+    /// With `home`, the hint on its disk: the last known serving store and its generation.
     generation: u8,
     home: u8,
     /// The other store that it has open: one that is prepared, or that its home names as
     /// successor.
     target: u8,
     act: Act,
-    /// Of the active controller: its term, its image, and the `next` that it knows of.
+    /// With `image` and `next`, the in-memory state of an active controller.
     term: u8,
     image: u8,
     next: u8,
@@ -162,44 +158,41 @@ pub(crate) struct World {
     ensemble_off: bool,
     faults_left: u8,
     aborts_left: u8,
-    /// Which sentence a step has broken.
+    /// The violated invariant, as an index into `BROKEN`.
     broken: u8,
-    /// The rule of this name. It never changes.
+    /// A constant copy of the rule in `Rules`.
     generation_ends_term: bool,
 }
 
-/// What may happen, and how often.
+/// The bounds of an exploration.
 #[derive(Clone, Copy)]
 struct Bounds {
     begins_in: u8,
-    /// Brokers only listen here, so one stands for any number of them.
+    /// Brokers only receive metadata here, so one represents any number of them.
     brokers: usize,
     switches: u8,
     changes: u8,
-    /// Crashes, lost sessions and needless elections together.
+    /// The total number of crashes, expired sessions and spurious elections.
     faults: u8,
-    /// One of the crashes may be for ever. Where none is, a planned switch must come to its end
-    /// by itself; otherwise it is enough that somebody serves.
+    /// Whether one crash may be permanent. If so, progress requires only an active controller. Otherwise a planned
+    /// switch must also complete.
     for_ever: bool,
     aborts: u8,
-    /// The ensemble may be switched off once it has been left.
+    /// The ensemble may be shut down after a switch to raft.
     ensemble_goes: bool,
-    /// The ensemble may be lost around the commit point, a person takes the copy with `janus
-    /// mode recover`, and the ensemble may come back all the same.
+    /// The ensemble may be lost around the commit point. An operator promotes the target with `janus mode recover`, and
+    /// the ensemble may still return.
     recovery: bool,
-    /// Begin in raft, with an ensemble that was never told that it was left (restored from a
-    /// backup).
+    /// Start in raft mode, with an ensemble restored from a backup that predates the switch.
     old_ensemble: bool,
     /// As one of the faults, a target that does not serve yet may come back empty or older.
     target_forgets: bool,
 }
 
-/// The rules of the switch. `Rules::new()` are those that hold; the text of the design, where
-/// it is silent or wrong, and the mutants differ in single fields.
+/// The safety rules of the switch. `Rules::new()` enables all of them, and mutants disable individual ones.
 #[derive(Clone, Copy)]
 struct Rules {
-    /// Step 6 compares the target with what the source holds at last, and writes the
-    /// difference.
+    /// Step 6 compares the target with the source's final state, and writes the delta.
     finish_compares: bool,
     /// The position of the copy is written with it, so that a new leader of the target knows
     /// it.
@@ -208,21 +201,21 @@ struct Rules {
     hint_names_target: bool,
     /// The source stays open until the target serves.
     source_stays_open: bool,
-    /// Stores refuse changes under a generation older than their `ModeRecord`.
+    /// Stores reject changes under a generation older than their `ModeRecord`.
     changes_check_generation: bool,
-    /// They refuse to become a copy, or to serve, by the word of an older generation.
+    /// Stores reject an older generation's request to become a target or to serve.
     copies_check_generation: bool,
     /// The commit point is a record in the source.
     names_successor: bool,
     /// The commit point waits until the target has confirmed the image.
     confirm: bool,
-    /// The confirmation says of which target it speaks.
+    /// A confirmation identifies its target store.
     confirmation_names_target: bool,
-    /// Nobody aborts while the outcome of the commit point is unknown.
+    /// A switch cannot be aborted while the outcome of the commit point is unknown.
     abort_waits: bool,
     /// After an unknown outcome the store is loaded before anything else is sent.
     unknown_reloads: bool,
-    /// A store that is led is served only if its own `ModeRecord` names it.
+    /// A store's leader becomes active only if the store's own `ModeRecord` names it as serving.
     mode_names_store: bool,
     /// A controller serves no store whose `ModeRecord` is older than its own hint.
     hint_outranks_store: bool,
@@ -230,12 +223,11 @@ struct Rules {
     recovery_tells_all: bool,
     /// Watches are set before reading.
     watch_first: bool,
-    /// Brokers refuse what is older than what they have.
+    /// Brokers reject metadata that is older than their own.
     brokers_compare: bool,
     /// Epochs have a generation.
     generations: bool,
-    /// Who hears of a newer generation does not lead any more, also where the store is the
-    /// same.
+    /// A controller that learns of a newer generation resigns, even if the store is the same.
     generation_ends_term: bool,
 }
 
@@ -294,8 +286,8 @@ impl World {
         it.life == Life::Up && (it.home == s || it.target == s)
     }
 
-    /// Whether the store can elect, commit and be read: a raft group lives in the controllers
-    /// that have it open.
+    /// Whether the store can elect, commit and be read. A raft group needs a majority of the controllers to have it
+    /// open.
     fn available(&self, s: u8) -> bool {
         if s == ENSEMBLE {
             return !self.ensemble_off;
@@ -304,7 +296,7 @@ impl World {
         members * 2 > CONTROLLERS
     }
 
-    /// A raft group is founded by all of its voters together, once.
+    /// Bootstrapping a raft group needs all voters. Later elections need a majority.
     fn can_elect(&self, s: u8) -> bool {
         let founded = s == ENSEMBLE || self.stores[s as usize].term > 0;
         let all = || (0..CONTROLLERS as u8).all(|c| self.has_open(c, s));
@@ -316,7 +308,7 @@ impl World {
         Position { generation: it.generation, term: it.term, image: it.image }
     }
 
-    /// The controller has learned where the metadata is. It closes what it need not have open.
+    /// Updates the controller's hint from an observation, and closes the stores that it no longer needs.
     fn learn(&mut self, c: u8, seen: Seen<'_, Name>) {
         let hint = self.controllers[c as usize].hint().learn(seen);
         self.remember(c, &hint);
@@ -347,7 +339,7 @@ impl World {
         }
     }
 
-    /// What a standby does not remember.
+    /// Clears the active-controller state of a standby.
     fn forget(&mut self, c: u8) {
         let it = self.controller(c);
         if it.act == Act::Standby {
@@ -370,7 +362,7 @@ impl World {
     }
 }
 
-/// One line of a story.
+/// One step of a counterexample trace.
 #[derive(Clone, Copy)]
 pub(crate) struct Step {
     text: &'static str,

@@ -1,4 +1,4 @@
-//! What each process may do next, and what may happen to it.
+//! The transitions of the switch model, including faults.
 
 use metadata::switch::{Confirmation, Hint, Seen, admits, follows, successor, takes_over};
 
@@ -30,7 +30,7 @@ impl Switch {
             next
         };
 
-        // Changes of metadata: sent, accepted, answered. The answer may never come.
+        // A metadata change is sent, committed and acknowledged. The response may be lost.
         if it.act == Act::Serving && world.truth.image <= self.bounds.changes {
             take(Kind::Outside, "{c} sends a change to {s}", changed(Act::Changing));
         }
@@ -56,8 +56,7 @@ impl Switch {
             take(Kind::Program, "{s} accepts the change of {c}", next);
         }
 
-        // What the store says when it is asked: after an answer that did not come, and when the
-        // election tells of something new.
+        // The controller rereads the store after a lost response or a leadership change.
         let deposed = store.leader != c || store.term != it.term || !world.available(home);
         if deposed {
             let mut next = *world;
@@ -76,7 +75,7 @@ impl Switch {
             }
         }
 
-        // Step 1, and the way back from it.
+        // Step 1, and aborting it.
         let leads = self.accepts(world, c) && (store.leader == c || !rules.abort_waits);
         let decides = matches!(it.act, Act::Serving | Act::Frozen)
             || (it.act == Act::Switching && !rules.abort_waits);
@@ -121,7 +120,7 @@ impl Switch {
                 "{c} has waited long enough and decides again",
                 changed(Act::Serving),
             );
-            // Any confirmation of any store may arrive now, as late as it may be.
+            // A confirmation from any store may arrive now, however old it is.
             let known =
                 ModeRecord { generation: it.generation, serves: home, next: it.next }.record();
             let confirmed = world.stores.iter().zip(0..).any(|(store, s)| {
@@ -151,7 +150,7 @@ impl Switch {
         }
     }
 
-    /// What the leader of a store does that is being prepared.
+    /// The steps of the target store's leader.
     pub(super) fn prepare(&self, world: &World, t: u8, take: &mut dyn FnMut(Kind, Step, World)) {
         let (rules, it) = (self.rules, world.controllers[t as usize]);
         let target = it.target;
@@ -163,8 +162,8 @@ impl Switch {
             take(Kind::Program, Step { text, controller: t, store: target }, next);
         };
 
-        // Step 2: follows whoever says that he is active and that this store comes next. Such a
-        // one may have been replaced without knowing it.
+        // Step 2: copy from any controller that claims to be active with this store as its target. It may have been
+        // deposed without knowing it.
         for a in 0..CONTROLLERS as u8 {
             let active = world.controllers[a as usize];
             let position = world.position(a);
@@ -197,7 +196,7 @@ impl Switch {
             }
         }
 
-        // Step 6: the source says that this store serves.
+        // Step 6: the source's record names this store as serving.
         let source = world.stores[it.home as usize];
         let record = source.mode;
         let stored = store.mode.stored().filter(|_| rules.copies_check_generation);
@@ -236,7 +235,7 @@ impl Switch {
         }
     }
 
-    /// What every controller does to find out where it is needed.
+    /// The steps by which a controller discovers the serving store and the target.
     pub(super) fn look(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         let home = world.stores[it.home as usize].mode;
@@ -246,7 +245,7 @@ impl Switch {
             }
         };
 
-        // The record of its own store: what comes next, or who serves instead.
+        // Read the home store's record, which may name a target or a successor.
         if it.act == Act::Standby && world.available(it.home) && home.generation >= it.generation {
             if rules.watch_first || it.watch == 0 {
                 let mut next = *world;
@@ -266,7 +265,7 @@ impl Switch {
                 take("{c} watches the record of {s}", it.home, next);
             }
         }
-        // The other store that it has open: does it serve, or has it been left already?
+        // Check whether the target store is serving, or has itself been superseded.
         if it.target != NONE && world.available(it.target) {
             let mode = world.stores[it.target as usize].mode;
             let mut next = *world;
@@ -281,7 +280,7 @@ impl Switch {
         }
     }
 
-    /// Elections, and who begins to serve after one.
+    /// Leader elections, and the activation of the winner.
     pub(super) fn elect(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         for s in (0..STORES as u8).filter(|s| world.has_open(c, *s)) {
@@ -305,7 +304,7 @@ impl Switch {
                 (true, true) => it.hint().serves(store.mode.stored().as_ref()),
                 (true, false) => store.mode.serves == s,
             };
-            // A controller that believes any store opens the other one as if it were at home there.
+            // A mutant that trusts any store treats its target as its home store.
             let at_home = s == it.home || !rules.mode_names_store || !rules.hint_outranks_store;
             let idle = it.act == Act::Standby || it.home != s;
             if store.leader == c && at_home && serves && idle && world.available(s) {
@@ -321,7 +320,8 @@ impl Switch {
         }
     }
 
-    /// The ensemble is lost when it has been told that it is left, or when that was on its way.
+    /// Loses the ensemble while the commit point's record is in flight or after it is committed, and recovers from the
+    /// target.
     pub(super) fn recover(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
         let mut take = |kind, text, next| take(kind, Step { text, controller: 0, store: 1 }, next);
         let [ensemble, copy, _] = world.stores;
@@ -381,7 +381,7 @@ impl Switch {
         }
     }
 
-    /// Crashes, lost sessions, and what people do.
+    /// Crashes, restarts and expired sessions.
     pub(super) fn fail(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
         let it = world.controllers[c as usize];
         let mut take =
@@ -409,7 +409,7 @@ impl Switch {
             }
         }
         for store in next.stores.iter_mut().filter(|store| store.leader == c) {
-            // Until somebody else is elected nothing can tell a dead leader from none.
+            // Until the next election, a dead leader is indistinguishable from no leader.
             store.leader = NONE;
         }
         next.stand_by(c);

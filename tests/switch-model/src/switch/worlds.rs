@@ -1,4 +1,4 @@
-//! The worlds that are explored, and the mutants that must be caught in them.
+//! The configurations to explore, and the mutants that they must catch.
 
 use super::{Bounds, ENSEMBLE, Rules, Switch};
 use crate::explorer::Report;
@@ -23,7 +23,7 @@ const RECOVERY: Bounds = Bounds { faults: 2, recovery: true, ..ONCE };
 const FORGETS: Bounds = Bounds { target_forgets: true, for_ever: false, ..ONCE_BACK };
 const OLD_ENSEMBLE: Bounds = Bounds { old_ensemble: true, switches: 2, changes: 2, ..ONCE_BACK };
 
-/// The rules as they stand, in worlds of which none contains another.
+/// Configurations that run with all rules enabled. None subsumes another.
 #[rustfmt::skip]
 const WORLDS: [(&str, Bounds); 12] = [
     ("to raft, 2 faults, abort", Bounds { aborts: 1, ..TWO_FAULTS }),
@@ -40,7 +40,7 @@ const WORLDS: [(&str, Bounds); 12] = [
     ("to raft, which forgets, must end", Bounds { begins_in: ENSEMBLE, ..FORGETS }),
 ];
 
-/// The same with more faults: minutes, and up to 3 GB.
+/// Larger configurations, which take minutes and up to 3 GB.
 #[rustfmt::skip]
 const DEEP: [(&str, Bounds); 10] = [
     ("to raft, 2 brokers, 2 faults, abort", Bounds { brokers: 2, aborts: 1, ..TWO_FAULTS }),
@@ -57,7 +57,7 @@ const DEEP: [(&str, Bounds); 10] = [
 
 type Mutant = (&'static str, Bounds, fn(&mut Rules), &'static str);
 
-/// One rule less, and what must be found then ("": nothing, the rule is a second belt).
+/// Each mutant disables a rule and names the expected violation, or "" if the rule is redundant.
 #[rustfmt::skip]
 const MUTANTS: [Mutant; 20] = [
     ("a target that forgets serves unverified", FORGETS, |it| it.finish_compares = false, "I2"),

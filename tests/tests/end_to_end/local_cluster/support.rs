@@ -1,4 +1,4 @@
-//! Runs `janus`, and clusters that are gone when the test is over.
+//! Runs `janus` on temporary clusters.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A folder for one cluster. Whatever runs in it is killed at the end, also when the test fails.
+/// The directory of one cluster. Its servers are killed on drop, even if the test fails.
 pub(crate) struct Folder {
     folder: TempDir,
 }
@@ -28,7 +28,7 @@ impl Folder {
         command
     }
 
-    /// Runs a command that must succeed; its stdout.
+    /// Runs a command that must succeed, and returns its stdout.
     pub(crate) fn run(&self, line: &str) -> String {
         let output = self.command(line).output().unwrap();
         assert!(output.status.success(), "janus {line}: {}", describe(&output));
@@ -48,7 +48,7 @@ impl Folder {
         parsed.unwrap_or_else(|error| panic!("{error}: {}", describe(&output)))
     }
 
-    /// Runs a command with lines for its stdin; its stdout.
+    /// Runs a command with `input` on stdin, and returns its stdout.
     pub(crate) fn pipe(&self, line: &str, input: &str) -> String {
         let mut command = self.command(line);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -59,14 +59,14 @@ impl Folder {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Runs a command that must fail with this exit status; its stderr.
+    /// Runs a command that must fail with this exit status, and returns its stderr.
     pub(crate) fn fail(&self, line: &str, status: i32) -> String {
         let output = self.command(line).output().unwrap();
         assert_eq!(output.status.code(), Some(status), "janus {line}: {}", describe(&output));
         String::from_utf8(output.stderr).unwrap()
     }
 
-    /// Asks for the status until it is as wanted.
+    /// Polls the status until it satisfies `wanted`.
     pub(crate) fn wait_for_status(&self, wanted: impl Fn(&Value) -> bool) -> Value {
         tests::eventually("the wanted status", || Some(self.status()).filter(&wanted))
     }
@@ -75,13 +75,13 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         for target in ["kill all", "down --wipe --yes"] {
-            // Nothing may run any more, or nothing may ever have run.
+            // The servers may have stopped already, or never started.
             let _ = self.command(target).output();
         }
     }
 }
 
-/// `janus WORDS`, untouched by the environment of whoever runs the tests.
+/// `janus WORDS`, isolated from the caller's environment.
 fn janus(line: &str) -> Command {
     let mut command = Command::new(tests::binaries().join("janus"));
     command.args(line.split_whitespace());

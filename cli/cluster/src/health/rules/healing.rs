@@ -1,4 +1,4 @@
-//! The notice that says what healing does, or why it waits.
+//! Reports the progress of self-healing, or why it is waiting.
 
 use metadata::healing::{MAINTENANCE, Status};
 
