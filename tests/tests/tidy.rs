@@ -101,13 +101,15 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("container", &["client", "config", "kafka"]),
     ("history", &[]),
     ("critical-path", &[]),
-    ("lab", &["client", "cluster", "critical-path", "history", "kafka"]),
+    ("application", &["client", "cluster", "history", "kafka", "records"]),
+    ("lab", &["application", "client", "cluster", "critical-path", "history", "kafka"]),
     ("console", &["client", "cluster", "kafka", "records"]),
     ("demo", &["client", "lab"]),
     ("bench", &["client", "cluster", "kafka", "lab", "records"]),
     (
         "janus",
         &[
+            "application",
             "authentication",
             "bench",
             "client",

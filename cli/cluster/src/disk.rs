@@ -44,7 +44,7 @@ pub fn find_disk_faults(binaries: &Path) -> Result<PathBuf> {
     match places.into_iter().find(|path| path.is_file()) {
         Some(path) => Ok(std::path::absolute(path)?),
         None => bail!(
-            "disk fault injection library {LIBRARY} not found in {}; build it with `make build`",
+            "fault injection library {LIBRARY} not found in {}; build it with `make build`",
             binaries.display()
         ),
     }

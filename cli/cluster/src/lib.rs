@@ -17,6 +17,7 @@
 //! way, for comparison. [`LocalCluster`] is only a handle: all state is in the directory, so that several `janus`
 //! processes can act on one cluster.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,7 @@ mod java;
 mod links;
 mod network;
 mod ports;
+mod preload;
 mod process;
 mod properties;
 mod ready;
@@ -62,6 +64,7 @@ pub use features::{Features, ServerBuild};
 pub use health::{Contact, Health, Probe, Reason, StopCheck, Subject, Unchecked};
 pub use network::{LinkFaults, Network};
 pub use ports::BASE_MAX;
+pub use preload::WallClock;
 pub use process::{Process, ProcessState, cpu_ticks};
 pub use rejected_store::RejectedStore;
 pub use restart::wait_until_in_sync;
@@ -99,6 +102,10 @@ pub struct LocalCluster {
     binaries: PathBuf,
     /// The disk fault injection library, preloaded into every server that this handle starts.
     disk_faults: Option<PathBuf>,
+    /// The same library, if it is to redirect connections and skew clocks.
+    preload: Option<PathBuf>,
+    /// The `broker.rack` of each broker of a new cluster.
+    racks: BTreeMap<ServerId, String>,
     /// The proxies between the servers that this handle starts.
     network: Option<Arc<Network<ServerId>>>,
     /// How this handle authenticates to the servers.
@@ -113,6 +120,8 @@ impl LocalCluster {
             data,
             binaries,
             disk_faults: None,
+            preload: None,
+            racks: BTreeMap::new(),
             network: None,
             client_credentials: Credentials::default(),
         })
@@ -132,6 +141,21 @@ impl LocalCluster {
     pub fn with_bad_disks(self) -> Result<Self> {
         let library = find_disk_faults(&self.binaries)?;
         Ok(Self { disk_faults: Some(library), ..self })
+    }
+
+    /// Enables clock skew, and proxies between the ZooKeeper servers if network fault injection is enabled.
+    pub fn with_preload(self) -> Result<Self> {
+        Ok(Self { preload: Some(find_disk_faults(&self.binaries)?), ..self })
+    }
+
+    /// Sets `broker.rack` when the cluster is created.
+    pub fn with_racks(self, racks: BTreeMap<ServerId, String>) -> Self {
+        Self { racks, ..self }
+    }
+
+    /// A server's wall clock, if clock skew is enabled.
+    pub fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
+        self.preload.as_ref().map(|_| WallClock::of(&server.folder(&self.data)))
     }
 
     /// A server's disk, if disk fault injection is enabled.

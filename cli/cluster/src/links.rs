@@ -35,6 +35,10 @@ impl LocalCluster {
     /// Starts a proxy from each broker and controller to every other server, and configures them to use it.
     pub(super) async fn lay_links(&self, state: &ClusterState) -> Result<()> {
         let Some(network) = self.network() else { return Ok(()) };
+        if self.preload.is_some() {
+            let ensemble = Vec::from_iter(state.of_role(Role::ZooKeeper));
+            crate::preload::write_routes(network, &ensemble, &self.data).await?;
+        }
         for from in state.servers.iter().filter(|server| server.id.role != Role::ZooKeeper) {
             let (mut peers, mut controllers, mut ensemble) = (Vec::new(), Vec::new(), Vec::new());
             for to in state.servers.iter().filter(|to| to.id != from.id) {

@@ -10,7 +10,7 @@
 //! privileges are needed. Unlike in a real network, connecting over a partitioned link succeeds: the proxy accepts the
 //! connection but forwards nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,9 @@ use tokio::time::Instant;
 /// The maximum size of one forwarded chunk.
 const CHUNK_BYTES: usize = 64 << 10;
 /// The maximum number of chunks in flight in one direction of a connection. Beyond it, the sender is blocked.
-const CHUNKS_MAX: usize = 64;
+const CHUNKS_MAX: usize = 256;
+/// The number of chunks from which the latency of a link is measured.
+const SAMPLES_MAX: usize = 101;
 /// The backoff before the proxy retries a server that refused a connection.
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 
@@ -45,8 +47,12 @@ pub struct LinkFaults {
 }
 
 /// One direction between two peers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Link {
+    /// The latency without faults.
+    distance: Mutex<Duration>,
+    /// How long the latest chunks took that no fault affected.
+    samples: Mutex<VecDeque<Duration>>,
     link_faults: watch::Sender<LinkFaults>,
     /// Bytes held back by a network partition.
     held: AtomicU64,
@@ -54,13 +60,21 @@ struct Link {
     passed: AtomicU64,
 }
 
-impl Default for Link {
-    fn default() -> Self {
-        Self {
-            link_faults: watch::Sender::default(),
-            held: AtomicU64::new(0),
-            passed: AtomicU64::new(0),
-        }
+impl Link {
+    fn latency(&self) -> Duration {
+        *lock(&self.distance) + self.link_faults.borrow().delay
+    }
+
+    fn add_sample(&self, took: Duration) {
+        let mut samples = lock(&self.samples);
+        samples.truncate(SAMPLES_MAX - 1);
+        samples.push_front(took);
+    }
+
+    fn measured_latency(&self) -> Option<Duration> {
+        let mut samples = Vec::from(lock(&self.samples).clone());
+        samples.sort();
+        samples.get(samples.len() / 2).copied()
     }
 }
 
@@ -96,6 +110,22 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
     /// Sets the faults of one direction.
     pub fn set(&self, from: &Peer, to: &Peer, link_faults: LinkFaults) {
         self.link(from, to).link_faults.send_replace(link_faults);
+    }
+
+    /// Sets the latency of one direction. Faults add to it.
+    pub fn set_distance(&self, from: &Peer, to: &Peer, latency: Duration) {
+        *lock(&self.link(from, to).distance) = latency;
+    }
+
+    /// The median time that recent traffic took in one direction, plus that of the other. `None` without traffic.
+    pub fn round_trip(&self, one: &Peer, other: &Peer) -> Option<Duration> {
+        Some(self.link(one, other).measured_latency()? + self.link(other, one).measured_latency()?)
+    }
+
+    /// Stops all proxies, and forgets all links.
+    pub fn reset(&self) {
+        *lock(&self.doors) = JoinSet::new();
+        lock(&self.links).clear();
     }
 
     /// Clears the faults of all links.
@@ -185,6 +215,7 @@ async fn connect(
     // The TCP handshake needs both directions.
     fair(&there).await;
     fair(&back).await;
+    delay_until(Instant::now() + there.latency() + back.latency()).await;
     let far = match TcpStream::connect(address).await {
         Ok(far) => far,
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
@@ -199,6 +230,13 @@ async fn connect(
     tokio::join!(pass(near_in, far_out, &there), pass(far_in, near_out, &back));
 }
 
+/// Unlike a sleep, does not wait for the timer's next tick if the time has passed.
+async fn delay_until(due: Instant) {
+    if Instant::now() < due {
+        tokio::time::sleep_until(due).await;
+    }
+}
+
 /// Waits until the link is not partitioned.
 async fn fair(link: &Link) {
     let mut link_faults = link.link_faults.subscribe();
@@ -207,18 +245,20 @@ async fn fair(link: &Link) {
 }
 
 async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
-    let (sender, mut underway) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
+    let (sender, mut underway) = mpsc::channel(CHUNKS_MAX);
     let receive = async move {
+        let mut buffer = Vec::with_capacity(CHUNK_BYTES);
         loop {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            match from.read_buf(&mut chunk).await {
+            buffer.clear();
+            match from.read_buf(&mut buffer).await {
                 Ok(1..) => {}
-                Ok(0) | Err(_) => return,
+                Ok(0) | Err(_) => return delay_until(Instant::now() + link.latency()).await,
             }
-            let LinkFaults { delay, jitter, bytes_per_s, .. } = *link.link_faults.borrow();
-            let later = delay + jitter.mul_f64(rand::random());
-            let length = chunk.len() as f64;
-            if sender.send((Instant::now() + later, chunk)).await.is_err() {
+            let faults @ LinkFaults { jitter, bytes_per_s, .. } = *link.link_faults.borrow();
+            let (now, length) = (Instant::now(), buffer.len() as f64);
+            let due = now + link.latency() + jitter.mul_f64(rand::random());
+            let measured_from = (faults == LinkFaults::default()).then_some(now);
+            if sender.send((due, measured_from, buffer.clone())).await.is_err() {
                 return;
             }
             if let Some(bytes_per_s) = bytes_per_s {
@@ -226,17 +266,19 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
             }
         }
     };
-    let deliver = async {
-        while let Some((due, chunk)) = underway.recv().await {
-            tokio::time::sleep_until(due).await;
+    let deliver = async move {
+        while let Some((due, mut measured_from, chunk)) = underway.recv().await {
+            delay_until(due).await;
             let length = chunk.len() as u64;
             if link.link_faults.borrow().cut {
+                measured_from = None;
                 link.held.fetch_add(length, Ordering::Relaxed);
                 fair(link).await;
             }
             if to.write_all(&chunk).await.is_err() {
                 return;
             }
+            measured_from.into_iter().for_each(|it| link.add_sample(it.elapsed()));
             link.passed.fetch_add(length, Ordering::Relaxed);
         }
         // A network partition also holds back the FIN.
@@ -322,6 +364,21 @@ mod tests {
         written.unwrap();
         read.unwrap();
         assert!(received == sent && begin.elapsed() >= Duration::from_millis(200));
+    }
+
+    #[tokio::test]
+    async fn distance_survives_healing_and_is_measured() {
+        let Pair { network, mut near, mut far, .. } = pair().await;
+        network.set_distance(&1, &2, Duration::from_millis(30));
+        network.set_distance(&2, &1, Duration::from_millis(50));
+        network.heal();
+        assert_eq!(network.round_trip(&1, &2), None);
+        let begin = Instant::now();
+        assert!(arrives(&mut near, &mut far).await && arrives(&mut far, &mut near).await);
+        assert!(
+            (Duration::from_millis(80)..=begin.elapsed())
+                .contains(&network.round_trip(&1, &2).unwrap())
+        );
     }
 
     #[tokio::test]

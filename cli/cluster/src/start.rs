@@ -9,7 +9,6 @@ use config::directory::ClusterId;
 use metadata::features::Levels;
 
 use super::brokers::first_port;
-use super::disk::BadDisk;
 use super::environment::{Environment, without_unit};
 use super::ports::{self, Claims, Sizes};
 use super::process::Process;
@@ -185,6 +184,9 @@ impl LocalCluster {
         }
         for server in &state.servers {
             let mut settings = properties::of_server(server, state, &self.data);
+            if let Some(rack) = self.racks.get(&server.id) {
+                properties::set(&mut settings, "broker.rack", rack);
+            }
             for (key, value) in &options.set {
                 if applies(key, server.id.role) {
                     properties::set(&mut settings, key, value);
@@ -325,9 +327,11 @@ impl LocalCluster {
                 (java, arguments, "set JAVA_HOME to a working Java installation")
             }
         };
-        let library = self.disk_faults.as_ref();
-        let variables = library.map(|it| BadDisk::of(&id.folder(&self.data)).variables(it));
-        let variables = variables.unwrap_or_default();
+        let variables = crate::preload::variables(
+            &id.folder(&self.data),
+            self.preload.as_deref(),
+            self.disk_faults.as_deref(),
+        );
         Process::spawn(&program, arguments, variables, &environment.removed, &id.log(&self.data))
             .with_context(|| format!("start {}; {advice}", program.display()))
     }

@@ -24,6 +24,7 @@ use crate::commands::up::Interrupts;
 use crate::commands::up::explain_setting;
 use crate::output::{Output, Table, confirm};
 
+mod application;
 mod check;
 mod sets;
 mod show;
@@ -62,6 +63,7 @@ pub(crate) struct New {
 #[command(after_help = "Examples:\n  janus lab run leader-kill\n  \
     janus lab run leader-kill --mode both --repeats 20\n  \
     janus lab run mine.toml --out results --resume\n  \
+    janus lab run leader-kill -- ./my-service --brokers {bootstrap}\n  \
     janus lab run leader-cut --set load.acks=1\n  \
     janus lab run leader-kill --sweep load.replication_factor=2,3\n  janus lab run suite\n  \
     janus lab run campaigns --out results/campaigns --resume")]
@@ -70,6 +72,9 @@ pub(crate) struct Run {
     /// modes, or `campaigns` for hundreds of faults of all types
     #[arg(value_name = "NAME_OR_FILE")]
     experiment: String,
+    /// Application to test instead of the lab's clients; it gets its address in BOOTSTRAP_SERVERS
+    #[arg(last = true, value_name = "COMMAND", conflicts_with_all = ["sweep", "resume", "secure"])]
+    command: Vec<String>,
     /// Coordination mode of the Janus cluster [default: raft, or both for a sweep or a set]
     #[arg(long, value_enum)]
     mode: Option<Modes>,
@@ -285,12 +290,18 @@ impl Run {
             "suite" | "campaigns" if !self.set.is_empty() || self.sweep.is_some() => {
                 return Err(Usage::new("--set and --sweep apply to a single experiment").into());
             }
+            "suite" | "campaigns" if !self.command.is_empty() => {
+                return Err(Usage::new("an application is tested with a single experiment").into());
+            }
             "suite" => return self.suite(&output).await,
             "campaigns" => return self.campaigns(&output).await,
             _ => {}
         }
         let source = Source::find(&self.experiment)?;
         let experiment = self.experiment(&source, &self.set)?;
+        if !self.command.is_empty() {
+            return self.test_application(&source, experiment, &output).await;
+        }
         let sweep = match (self.sweep.clone(), experiment.sweep.clone()) {
             (Some(given), Some(own)) => Some(Sweep { plot: own.plot, ..given }),
             (given, own) => given.or(own),
@@ -322,6 +333,11 @@ impl Run {
                 })
             })?;
         }
+        if self.command.is_empty() && experiment.needs_application() {
+            return Err(Usage::new(format!(
+                "{shown} tests an application; add its command: janus lab run {shown} -- COMMAND"
+            )));
+        }
         self.adjust(&mut experiment);
         Ok(experiment)
     }
@@ -349,6 +365,7 @@ impl Run {
             beside: beside.collect::<Result<_>>()?,
             options: given.flatten().chain(secure).chain(self.credentials.clone()).collect(),
             only: self.only,
+            application: self.command.clone(),
         })
     }
 

@@ -159,7 +159,7 @@ fn an_impossible_experiment_is_unknown_and_starts_no_cluster() {
     let cases = [
         ("cut = 'leader 0'", beside.as_str(), "network fault injection"),
         ("stop = 'leader 0'", &beside, "no `stop` command"),
-        ("delay = 'all'\ndelay_ms = 5", "--mode both", "between ZooKeeper servers"),
+        ("clock = 'leader 0'\nskew_ms = 5", &beside, "clock skew"),
         ("kill = 'zookeeper leader'", "--mode both", "no ZooKeeper servers"),
         ("kill = 'leader 3'", "", "no such partition"),
         ("kill = 'broker 4'", "", "no such broker"),

@@ -10,6 +10,7 @@
 //! Servers are named as in a [`LocalCluster`](crate::LocalCluster). Unlike a local cluster, a [`KafkaCluster`] is owned
 //! by the process that created it and stops with it.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -17,7 +18,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::disk::BadDisk;
+use crate::network::Network;
 use crate::ports::{self, Claims, Sizes};
+use crate::preload::{self, WallClock};
 use crate::process::{Process, Signal};
 use crate::secure::{SecurityFiles, scram_argument, write_private};
 use crate::state::{Role, Server, ServerId, endpoints};
@@ -62,6 +65,10 @@ pub struct KafkaOptions {
     pub small: bool,
     /// The disk fault injection library, preloaded into every server.
     pub disk_faults: Option<PathBuf>,
+    /// The same library, if it is to redirect connections and skew clocks.
+    pub preload: Option<PathBuf>,
+    /// The `broker.rack` of each broker.
+    pub racks: BTreeMap<ServerId, String>,
     /// A command prefix for `java`, such as `ip netns exec NAME`. It must exec Java, so that the pid stays the same.
     pub launcher: Vec<String>,
     /// Secures the cluster like `janus up --secure`. KRaft only.
@@ -112,6 +119,8 @@ impl KafkaOptions {
             settings: Vec::new(),
             small: false,
             disk_faults: None,
+            preload: None,
+            racks: BTreeMap::new(),
             launcher: Vec::new(),
             security: None,
         }
@@ -196,16 +205,29 @@ impl KafkaCluster {
         self.options.disk_faults.as_ref().map(|_| BadDisk::of(&id.folder(&self.folder)))
     }
 
+    /// A server's wall clock, if clock skew is enabled.
+    pub fn wall_clock(&self, id: ServerId) -> Option<WallClock> {
+        self.options.preload.as_ref().map(|_| WallClock::of(&id.folder(&self.folder)))
+    }
+
+    /// Makes the servers reach each other through `network` once they start. Requires [`KafkaOptions::preload`].
+    pub async fn route_through(&self, network: &Network<ServerId>) -> Result<()> {
+        preload::write_routes(network, &Vec::from_iter(&self.servers), &self.folder).await
+    }
+
     /// Starts one server with its existing data, unless it is already running.
     pub fn start(&mut self, id: ServerId) -> Result<()> {
         if self.server(id)?.is_alive() {
             return Ok(());
         }
         let (program, arguments) = java::server(&self.options, id, &self.folder);
-        let variables = self.bad_disk(id).zip(self.options.disk_faults.as_ref());
-        let variables = variables.map(|(disk, library)| disk.variables(library));
-        let process =
-            Process::spawn(&program, arguments, variables.unwrap_or_default(), &[], &self.log(id));
+        let KafkaOptions { preload, disk_faults, .. } = &self.options;
+        let variables = preload::variables(
+            &id.folder(&self.folder),
+            preload.as_deref(),
+            disk_faults.as_deref(),
+        );
+        let process = Process::spawn(&program, arguments, variables, &[], &self.log(id));
         let process = process.with_context(|| format!("cannot start {}", program.display()))?;
         let server = self.servers.iter_mut().find(|server| server.id == id);
         server.expect("it was there a moment ago").process = Some(process);

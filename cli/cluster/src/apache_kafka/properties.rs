@@ -22,6 +22,7 @@ pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Result<Vec<(
             ("controller.quorum.voters", voters(cluster)),
         ],
     };
+    settings.extend(cluster.options.racks.get(&server.id).map(|it| ("broker.rack", it.clone())));
     if server.replication_port.is_some() {
         settings.push(("inter.broker.listener.name", "REPLICATION".into()));
     }

@@ -25,6 +25,11 @@
 //!
 //! Reads, directory operations and memory maps are not affected, nor are other files, pipes and sockets. A truncation
 //! counts as durable immediately.
+//!
+//! The same library redirects connections (`routes`) and skews the wall clock (`clock`).
+
+mod clock;
+mod routes;
 
 use std::ffi::CStr;
 use std::fs::File;

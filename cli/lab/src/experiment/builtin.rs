@@ -63,6 +63,12 @@ const MORE: &[BuiltIn] = experiments![
     "partition-count",
     "session-timeout",
     "short-session",
+    "quorum-leader-cut",
+    "region-cut",
+    "clock-skew",
+    "distance",
+    "lost-response",
+    "application-kill",
 ];
 
 /// The experiments of `janus lab run campaigns`, with their repeat counts.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use kafka::ApiKey;
 use serde::Deserialize;
 
 use super::fault_target::{FaultTarget, Servers};
@@ -26,6 +27,29 @@ pub struct Fault {
     pub during: Option<SwitchStep>,
     /// A stall that should not cause a failover. It does not count as an outage.
     pub transient: bool,
+}
+
+impl Fault {
+    /// Its targets and their peers.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &FaultTarget> {
+        self.whom.iter().chain(&self.from)
+    }
+
+    /// Whether one of its links may have a ZooKeeper server at both ends.
+    pub(super) fn affects_ensemble_links(&self) -> bool {
+        use FaultTarget::{All, Majority, QuorumLeader};
+        let includes_one = |targets: &[FaultTarget]| {
+            targets
+                .iter()
+                .any(|it| it.is_of_the_ensemble() || matches!(it, All | Majority | QuorumLeader))
+        };
+        let stays_together =
+            matches!(self.act, Act::Cut(_)) && self.whom.contains(&FaultTarget::ZooKeepers);
+        self.act.is_of_the_network()
+            && includes_one(&self.whom)
+            && (self.from.is_empty() || includes_one(&self.from))
+            && !stays_together
+    }
 }
 
 /// The steps of a mode switch, in order. The controllers log them under these names.
@@ -87,6 +111,13 @@ pub enum Act {
     Replace,
     /// The cluster moves to its other mode.
     Switch,
+    /// Its wall clock jumps, and jumps back afterwards.
+    Clock {
+        /// Negative if the clock is behind.
+        skew_ms: i32,
+    },
+    /// The application's connection closes in place of the next successful response of this API.
+    LoseResponse(ApiKey),
 }
 
 /// The direction that a network partition blocks.
@@ -152,7 +183,7 @@ impl Act {
 
     /// Whether it is a one-off action, for which the file gives no duration.
     fn ends_by_itself(self) -> bool {
-        matches!(self, Self::Restart | Self::Replace | Self::Switch)
+        matches!(self, Self::Restart | Self::Replace | Self::Switch | Self::LoseResponse(_))
     }
 }
 
@@ -183,6 +214,9 @@ struct Form {
     flip: Option<Servers>,
     replace: Option<Servers>,
     switch: Option<SwitchWhat>,
+    clock: Option<Servers>,
+    skew_ms: Option<i32>,
+    lose_response: Option<Response>,
     during: Option<SwitchStep>,
     #[serde(default)]
     transient: bool,
@@ -197,6 +231,27 @@ enum DiskIs {
     Slow,
 }
 
+#[derive(Clone, Copy, Deserialize)]
+enum Response {
+    Produce,
+    Fetch,
+    OffsetCommit,
+    TxnOffsetCommit,
+    EndTxn,
+}
+
+impl From<Response> for Act {
+    fn from(response: Response) -> Self {
+        Self::LoseResponse(match response {
+            Response::Produce => ApiKey::Produce,
+            Response::Fetch => ApiKey::Fetch,
+            Response::OffsetCommit => ApiKey::OffsetCommit,
+            Response::TxnOffsetCommit => ApiKey::TxnOffsetCommit,
+            Response::EndTxn => ApiKey::EndTxn,
+        })
+    }
+}
+
 /// There is only one thing to switch.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -204,8 +259,8 @@ enum SwitchWhat {
     Mode,
 }
 
-const ACTS: &str =
-    "kill, stop, pause, restart, cut, delay, throttle, disk, unplug, flip, replace, switch";
+const ACTS: &str = "kill, stop, pause, restart, cut, delay, throttle, disk, unplug, flip, replace, switch, \
+                    clock, lose_response";
 /// The latest beginning and the greatest length of a fault.
 const SECONDS_MAX: f64 = 24.0 * 3600.0;
 
@@ -248,8 +303,12 @@ impl Form {
             (self.flip.take(), Act::Flip),
             (self.replace.take(), Act::Replace),
             (cluster, Act::Switch),
+            (self.clock.take(), Act::Clock { skew_ms: self.skew_ms.unwrap_or(0) }),
         ];
-        let mut given = given.into_iter().filter_map(|(whom, act)| Some((whom?.0, act)));
+        let mut given = given
+            .into_iter()
+            .filter_map(|(whom, act)| Some((whom?.0, act)))
+            .chain(self.lose_response.map(|it| (Vec::new(), it.into())));
         let one = given
             .next()
             .ok_or_else(|| format!("the fault has no action; specify one of {ACTS}"))?;
@@ -280,6 +339,10 @@ impl Form {
                 self.kb_per_s.is_some() && !matches!(act, Act::Throttle { .. }),
                 "`kb_per_s` is only valid with throttle",
             ),
+            (
+                self.skew_ms.is_some() && !matches!(act, Act::Clock { .. }),
+                "`skew_ms` is only valid with clock",
+            ),
             (self.is.is_some() && !matches!(act, Act::Disk(_)), "`is` is only valid with disk"),
             (
                 self.transient && act != Act::Pause && !act.is_of_the_network() && !slow,
@@ -299,6 +362,7 @@ impl TryFrom<Form> for Fault {
             Act::Delay { delay_ms: 0, jitter_ms: 0 } => {
                 return Err("delay requires delay_ms or jitter_ms".into());
             }
+            Act::Clock { skew_ms: 0 } => return Err("clock requires skew_ms".into()),
             Act::Throttle { kb_per_s: 0 } => return Err("throttle requires kb_per_s".into()),
             _ => {}
         }
@@ -312,6 +376,15 @@ impl TryFrom<Form> for Fault {
         }
         if whom.contains(&FaultTarget::Command) && act != Act::Kill {
             return Err("the target 'command' only supports kill".into());
+        }
+        if whom.contains(&FaultTarget::Application)
+            && !matches!(act, Act::Kill | Act::Stop | Act::Pause)
+            && !act.is_of_the_network()
+        {
+            return Err(
+                "the target 'application' supports kill, stop, pause, cut, delay and throttle"
+                    .into(),
+            );
         }
         let lasts = match (act.ends_by_itself(), form.for_s, form.for_sessions) {
             (_, Some(_), Some(_)) => return Err("specify for_s or for_sessions, not both".into()),

@@ -8,6 +8,9 @@ use serde::{Deserialize, Deserializer};
 
 use super::file::nearest;
 
+/// Stored inline, so that a target can be copied.
+pub type RegionName = arrayvec::ArrayString<32>;
+
 /// The target of a fault, resolved when the fault is injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultTarget {
@@ -45,13 +48,24 @@ pub enum FaultTarget {
     NewController,
     /// `janus mode switch` itself.
     Command,
+    /// The leader of the ZooKeeper ensemble if the cluster uses one, or else the active controller.
+    QuorumLeader,
+    /// The servers in a region of the topology.
+    Region(RegionName),
+    /// The user's application.
+    Application,
 }
 
 const WORDS: &str = "leader N, follower N, broker N, brokers, controller active, controller standby, controllers, \
                      zookeeper leader, zookeeper follower, zookeepers, majority, all, \
-                     group coordinator, transaction coordinator, controller old, controller new, command";
+                     group coordinator, transaction coordinator, controller old, controller new, command, \
+                     quorum leader, region NAME, application";
 
 impl FaultTarget {
+    pub(crate) fn region(&self) -> Option<&str> {
+        if let Self::Region(name) = self { Some(name) } else { None }
+    }
+
     /// Whether there must be a ZooKeeper ensemble.
     pub(crate) fn is_of_the_ensemble(self) -> bool {
         matches!(self, Self::ZooKeeperLeader | Self::ZooKeeperFollower | Self::ZooKeepers)
@@ -61,7 +75,13 @@ impl FaultTarget {
     pub(crate) fn is_fixed(self) -> bool {
         matches!(
             self,
-            Self::Broker(_) | Self::Brokers | Self::Controllers | Self::ZooKeepers | Self::All
+            Self::Broker(_)
+                | Self::Brokers
+                | Self::Controllers
+                | Self::ZooKeepers
+                | Self::All
+                | Self::Region(_)
+                | Self::Application
         )
     }
 
@@ -97,9 +117,16 @@ impl FromStr for FaultTarget {
             ("all", "") => Self::All,
             ("controller", "old") => Self::OldController,
             ("controller", "new") => Self::NewController,
+            ("quorum", "leader") => Self::QuorumLeader,
+            ("region", name) => {
+                Self::Region(name.parse().map_err(|_| format!("the name of '{text}' is too long"))?)
+            }
+            ("application", "") => Self::Application,
             ("command", "") => Self::Command,
             _ => {
-                let known = WORDS.split(", ").map(|word| word.trim_end_matches(" N"));
+                let known = WORDS
+                    .split(", ")
+                    .map(|word| word.trim_end_matches(" N").trim_end_matches(" NAME"));
                 return Err(
                     match nearest(text.trim_end_matches(|it: char| !it.is_alphabetic()), known) {
                         Some(meant) => {
@@ -132,6 +159,9 @@ impl fmt::Display for FaultTarget {
             Self::All => f.write_str("all servers"),
             Self::OldController => f.write_str("the active controller from before the switch"),
             Self::NewController => f.write_str("the active controller after the switch"),
+            Self::QuorumLeader => f.write_str("the leader of the metadata quorum"),
+            Self::Region(name) => write!(f, "region {name}"),
+            Self::Application => f.write_str("the application"),
             Self::Command => f.write_str("the switch command"),
         }
     }

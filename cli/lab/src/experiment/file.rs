@@ -100,6 +100,8 @@ fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experi
     for (key, value) in overrides {
         if value == "none" && !key.contains('.') {
             table.remove(key);
+        } else if ["application.verify", "application.input_value"].contains(&key.as_str()) {
+            set(&mut table, key, &value.as_str().into())?;
         } else if !PROPERTIES.iter().any(|prefix| key.starts_with(prefix)) {
             set(&mut table, key, &typed(value))?;
         }
@@ -216,4 +218,15 @@ pub(super) fn at_least_one<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
         true => Err(de::Error::custom("an experiment requires at least one [[fault]]")),
         false => Ok(list),
     }
+}
+
+/// Deserializes a list, or a string with commas, which is how `--set` passes one.
+pub(super) fn one_or_more<'de, D: Deserializer<'de>, T: de::DeserializeOwned>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    let list = match Value::deserialize(deserializer)? {
+        Value::String(text) => Value::from(Vec::from_iter(text.split(',').map(str::trim))),
+        other => other,
+    };
+    list.try_into().map_err(|error: toml::de::Error| de::Error::custom(error.message()))
 }

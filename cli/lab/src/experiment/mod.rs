@@ -3,6 +3,7 @@
 //! `experiments/*.toml` are built into the program; their comments explain them, and `template.toml` explains every
 //! setting. An invalid file is rejected with a line number (`file`).
 
+mod application;
 mod builtin;
 mod fault;
 mod fault_target;
@@ -11,15 +12,18 @@ mod properties;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod workload;
 
+pub use self::application::Application;
 pub use builtin::{BuiltIn, CAMPAIGNS, SUITE, TEMPLATE, all as built_in};
 pub use fault::{Act, Disk, Fault, Lasting, SwitchStep, Way};
-pub use fault_target::FaultTarget;
+pub use fault_target::{FaultTarget, RegionName};
 pub(crate) use file::toml_error;
 pub use file::{FileError, line_of};
 pub use properties::{Acks, Properties};
 pub use sweep::{Metric, Sweep};
+pub use topology::Topology;
 pub use workload::{Guarantee, Load, Profile};
 
 use serde::{Deserialize, Serialize};
@@ -56,6 +60,12 @@ pub struct Experiment {
     /// What clients do meanwhile.
     #[serde(default)]
     pub load: Load,
+    /// The regions of the servers.
+    #[serde(default)]
+    pub topology: Topology,
+    /// The user's application, which replaces the clients of `load`.
+    #[serde(default)]
+    pub application: Application,
     /// How many of the faults are randomly chosen for each repeat; `None` for all.
     #[serde(default)]
     pub draw: Option<u32>,
@@ -144,6 +154,12 @@ pub struct Limits {
     /// The longest time without a successful administrative request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_gap_ms: Option<u32>,
+    /// The 99th percentile of the write latency during the faults.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write_p99_ms: Option<u32>,
+    /// The 99th percentile of the latency of metadata changes during the faults.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub admin_p99_ms: Option<u32>,
 }
 
 impl Limits {
@@ -188,7 +204,15 @@ impl Experiment {
                 return Err((key.into(), "there is no group to measure; set load.members".into()));
             }
         }
+        let regions = self.faults.iter().flat_map(Fault::targets).filter_map(FaultTarget::region);
+        self.topology.validate(regions.chain(self.application.region.as_deref()))?;
+        self.application.validate()?;
         self.load.validate()
+    }
+
+    /// The random seed of a repeat.
+    pub(crate) fn seed_of(&self, repeat: u32) -> u64 {
+        self.seed.wrapping_mul(1_000_003).wrapping_add(repeat.into())
     }
 
     /// When the last fault is over, in seconds after the first moment of the timeline.
@@ -204,6 +228,7 @@ impl Experiment {
             ("their faults", self.faults != other.faults || self.draw != other.draw),
             ("their timeouts", self.timeouts != other.timeouts),
             ("their cluster configuration", self.cluster != other.cluster),
+            ("their topology", self.topology != other.topology),
             ("their workload", self.load != other.load),
         ];
         let parts: Vec<&str> =
@@ -219,7 +244,28 @@ impl Experiment {
 
     /// Whether servers must reach each other through proxies.
     pub fn needs_proxies(&self) -> bool {
-        self.faults.iter().any(|fault| fault.act.is_of_the_network())
+        let is_between_servers =
+            |it: &Fault| it.act.is_of_the_network() && it.whom != [FaultTarget::Application];
+        !self.topology.regions.is_empty() || self.faults.iter().any(is_between_servers)
+    }
+
+    /// Whether ZooKeeper servers must also reach each other through proxies.
+    pub fn needs_ensemble_proxies(&self) -> bool {
+        !self.topology.regions.is_empty() || self.faults.iter().any(Fault::affects_ensemble_links)
+    }
+
+    /// Whether a fault changes a wall clock.
+    pub fn skews_clocks(&self) -> bool {
+        self.faults.iter().any(|it| matches!(it.act, Act::Clock { .. }))
+    }
+
+    /// Whether it cannot run with the lab's own workload.
+    pub fn needs_application(&self) -> bool {
+        let needs = |it: &Fault| {
+            matches!(it.act, Act::LoseResponse(_))
+                || it.targets().any(|it| *it == FaultTarget::Application)
+        };
+        self.application != Application::default() || self.faults.iter().any(needs)
     }
 
     /// Whether servers must run with disk fault injection.

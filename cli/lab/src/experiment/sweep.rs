@@ -45,6 +45,12 @@ pub enum Metric {
     Memory,
     /// CPU time of all servers.
     Cpu,
+    /// The median write latency during the faults.
+    WriteLatency,
+    /// The median latency of metadata changes during the faults.
+    CommitLatency,
+    /// Elections although no controller or ZooKeeper server had failed.
+    NeedlessElections,
 }
 
 impl Sweep {

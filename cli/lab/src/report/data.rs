@@ -11,7 +11,9 @@ use crate::run::cycle::{
     Anomaly, Checks, CloseUp, Cost, Cycle, Event, Group, Judge, Offending, Phases, Share, Timeline,
     Unobserved,
 };
-use crate::run::{Conditions, CriticalPath, Host, Plan, Replay, Results, Setup, cycle::Gaps};
+use crate::run::{
+    Conditions, CriticalPath, Elections, Host, Latencies, Plan, Replay, Results, Setup, cycle::Gaps,
+};
 use history::Judgement;
 
 /// The final report of a run. The field names are stable, because scripts read them.
@@ -136,6 +138,12 @@ pub struct Run {
     /// The events that the outage waited for. `null` for a system without a flight recorder.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
+    /// Latency percentiles during the faults.
+    #[serde(default)]
+    pub latency: Latencies,
+    /// Elections in the metadata quorum.
+    #[serde(default)]
+    pub elections: Elections,
 }
 
 /// All measurements of one system. Lists have an entry for each conclusive repeat.
@@ -397,6 +405,8 @@ impl Run {
             complete_ms,
             false_failovers: cycle.false_failovers,
             cost: cycle.cost,
+            latency: cycle.latency.clone(),
+            elections: cycle.elections.clone(),
             command: (cycle.verdict != Judgement::Pass).then(command),
             group: cycle.group,
             anomalies: cycle.anomalies.clone(),

@@ -67,6 +67,11 @@ fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
         ("client_ms", phase_ms(Phase::Client)),
         ("replicate_ms", phase_ms(Phase::Replicate)),
         ("unexplained_ms", phase_ms(Phase::Unexplained)),
+        ("write_p50_ms", run.latency.write.map(|it| it.p50_ms)),
+        ("write_p99_ms", run.latency.write.map(|it| it.p99_ms)),
+        ("admin_p50_ms", run.latency.admin.map(|it| it.p50_ms)),
+        ("admin_p99_ms", run.latency.admin.map(|it| it.p99_ms)),
+        ("needless_elections", run.elections.needless.map(|it| it as f64)),
     ];
     let later =
         later.map(|(name, value)| (name.to_owned(), value.map(|it| super::charts::number(it, 2))));
@@ -90,8 +95,11 @@ pub(super) fn csv(parts: &[Part<'_>]) -> String {
 
 /// A fail is a `failure`. An unknown result is an `error`, so that no CI system takes it for a pass.
 pub(super) fn junit(parts: &[Part<'_>]) -> String {
-    let document =
-        html! { testsuites name="janus lab" { @for part in parts { (test_suite(part)) } } };
+    junit_document(html! { @for part in parts { (test_suite(part)) } })
+}
+
+pub(super) fn junit_document(suites: Markup) -> String {
+    let document = html! { testsuites name="janus lab" { (suites) } };
     // XML cannot represent most control characters, not even as entities.
     let document = document.into_string().replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}");
     format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", text::escape_lines(&document))

@@ -2,6 +2,7 @@
 //!
 //! `single`, `suite` and `sweep` are the pages. `page`, `charts` and `figures` are their parts.
 
+mod application;
 mod campaigns;
 mod charts;
 mod comparison;
@@ -26,6 +27,7 @@ use anyhow::{Context, Result};
 use crate::run::{Folder, Plan, Results, read_experiment, read_json, write_json};
 use export::Part;
 
+pub use self::application::ApplicationReport;
 pub use campaigns::{Campaign, campaigns_table};
 pub use data::{NotShown, Report, Run, SystemReport, median, together, worst};
 pub use differences::Difference;
@@ -59,6 +61,14 @@ pub fn write(plan: &Plan, results: &Results) -> Result<Report> {
     write_text(&report.report, &page)?;
     export(&report.report, &[Part { name: &report.experiment, point: None, report: &report }])?;
     Ok(report)
+}
+
+/// Writes the report on an application to its output directory.
+pub fn write_application(report: &ApplicationReport) -> Result<()> {
+    write_json(&report.report.with_extension("json"), report)?;
+    write_text(&report.report, &report.page())?;
+    write_text(&report.report.with_file_name("results.csv"), &report.csv())?;
+    write_text(&report.report.with_file_name("junit.xml"), &report.junit())
 }
 
 /// Writes the report of the standard suite to its output directory.

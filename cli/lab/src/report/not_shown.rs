@@ -45,6 +45,12 @@ pub(super) fn not_shown(experiment: &Experiment, results: &Results) -> Vec<NotSh
         let why = "Faults only affected traffic between servers. Clients could reach every broker";
         add("Network partitions between clients and brokers", why.into());
     }
+    if !experiment.topology.regions.is_empty() {
+        add(
+            "Distant clients",
+            "The latency between regions applied only to traffic between servers".into(),
+        );
+    }
     if experiment.switches_the_mode() {
         let why = "Each repeat starts in the mode that the previous repeat switched to. Systems \
                    are labelled with their initial mode";

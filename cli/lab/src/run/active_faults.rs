@@ -52,6 +52,12 @@ impl ActiveFaults {
         self.on(server).map(|(_, act)| Process::under(act)).max().unwrap_or(Process::Running)
     }
 
+    /// The sum of the skews of a server's clock.
+    pub(super) fn skew_ms(&self, server: ServerId) -> i64 {
+        let skew = |(_, act)| if let Act::Clock { skew_ms } = act { i64::from(skew_ms) } else { 0 };
+        self.on(server).map(skew).sum()
+    }
+
     /// The most severe fault of a server's disk.
     pub(super) fn disk(&self, server: ServerId) -> Option<Disk> {
         let faults = self.on(server).filter_map(|(_, act)| match act {

@@ -38,6 +38,8 @@ pub(super) struct Answers {
     pub changes_lost: Option<u64>,
     /// The value that was found at the end, and the last acknowledged one.
     pub evidence: String,
+    /// The start and end of each change. A failed one ends when a later one succeeds.
+    pub spans_us: Vec<(u64, u64)>,
 }
 
 /// One attempt to set the key.
@@ -95,6 +97,11 @@ impl Requests {
         let silence = phases.last().and_then(|phase| phase.silences[0]);
         // Copied, because a request that is being cancelled may still record its result.
         let writes = lock(&self.writes).clone();
+        let spans_us = writes.iter().rev().scan(self.clock.now_us(), |end_us, it| {
+            *end_us = it.accepted_us.unwrap_or(*end_us);
+            Some((it.begin_us, *end_us))
+        });
+        let spans_us = spans_us.collect();
         let mut changes_lost = None;
         let mut found_value = 0;
         // The last change may take a moment to reach a broker. If no broker responds, the cluster is unhealthy, which
@@ -114,7 +121,7 @@ impl Requests {
         tokio::time::timeout(TIMEOUT, found).await.ok();
         let last = writes.iter().rfind(|it| it.accepted_us.is_some()).map_or(0, |it| it.value);
         let evidence = format!("{KEY} is {found_value} after {last} was acknowledged");
-        Answers { silence, changes_lost, evidence }
+        Answers { silence, changes_lost, evidence, spans_us }
     }
 }
 

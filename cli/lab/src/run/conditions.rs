@@ -29,6 +29,9 @@ pub struct Conditions {
     pub consumer: BTreeMap<String, String>,
     /// Whether the lab enabled TLS and SASL.
     pub secure: bool,
+    /// Each region, with its servers and its one-way latencies.
+    #[serde(default)]
+    pub regions: Vec<String>,
 }
 
 impl Conditions {
@@ -58,6 +61,7 @@ impl Conditions {
             profile: load.profile,
             producer: non_default(&settings::of_producers(options)),
             consumer: non_default(&settings::of_consumers(options)),
+            regions: experiment.topology.describe(&system.server_ids()),
             secure: experiment.cluster.security.is_some(),
         }
     }

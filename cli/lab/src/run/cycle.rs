@@ -6,7 +6,9 @@ use cluster::ServerId;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::Conditions;
+use super::elections::Elections;
 use super::explanation::CriticalPath;
+use super::latency::Latencies;
 use super::replay::Replay;
 use super::setup::Setup;
 use history::Judgement;
@@ -89,6 +91,12 @@ pub struct Cycle {
     /// What each server did over time.
     #[serde(default)]
     pub replay: Option<Replay>,
+    /// Latency percentiles during the faults.
+    #[serde(default)]
+    pub latency: Latencies,
+    /// Elections in the metadata quorum.
+    #[serde(default)]
+    pub elections: Elections,
 }
 
 /// The consumer group during a repeat.

@@ -22,6 +22,7 @@ pub(super) fn define(fault: &Fault, session_ms: u32) -> String {
             format!(" by {delay_ms} ms with {jitter_ms} ms of jitter")
         }
         Act::Throttle { kb_per_s } => format!(" to {kb_per_s} kB/s"),
+        Act::Clock { skew_ms } => format!(" by {skew_ms} ms"),
         _ => String::new(),
     };
     let transient = if fault.transient { " (transient)" } else { "" };
@@ -47,6 +48,8 @@ pub(super) fn describe(fault: &Fault, servers: &[ServerId]) -> String {
         Act::Unplug => "simulated a power loss on",
         Act::Flip => "flipped a bit on the disk of",
         Act::Replace => "replaced",
+        Act::Clock { .. } => "skewed the clock of",
+        Act::LoseResponse(api) => return format!("dropped the next {api:?} response"),
         Act::Switch => return "started a mode switch".into(),
     };
     let roles = |whom: &[FaultTarget]| {

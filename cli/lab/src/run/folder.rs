@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -204,16 +204,28 @@ impl Folder {
         })
     }
 
-    /// Saves what the servers have logged since `marks`.
-    pub(super) fn keep_logs(
+    /// Saves a repeat with the user's application.
+    pub(super) fn keep_application_history(
         &self,
-        cycle: &Cycle,
-        system: &dyn System,
-        marks: &Marks,
+        system: &str,
+        repeat: u32,
+        history: &application::event::History,
     ) -> Result<()> {
-        let folder = self.path.join("logs").join(format!("{}-{:03}", cycle.system, cycle.repeat));
+        let path = self.path.join(format!("histories/{system}-{repeat:03}.jsonl.zst"));
+        write_compressed(&path, |file| Ok(application::file::write(history, BufWriter::new(file))?))
+    }
+
+    /// Creates the directory for the logs of a repeat.
+    pub(super) fn logs(&self, system: &str, repeat: u32) -> Result<PathBuf> {
+        let folder = self.path.join(format!("logs/{system}-{repeat:03}"));
         fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
+        Ok(std::path::absolute(folder)?)
+    }
+
+    /// Saves what the servers have logged since `marks`.
+    pub(super) fn keep_logs(&self, repeat: u32, system: &dyn System, marks: &Marks) -> Result<()> {
+        let folder = self.logs(&system.id(), repeat)?;
         for (server, _) in system.servers()? {
             let Some(output) = system.output(server) else { continue };
             let from = marks.0.get(&server).copied().unwrap_or(0);
@@ -272,16 +284,28 @@ pub(crate) fn read_experiment(folder: &Path) -> Result<Experiment> {
 /// Reads a history, compressed or not. Also returns whether its final read was complete.
 pub fn read_history(path: &Path) -> Result<(History, FinalRead)> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let read = || -> Result<History> {
-        let file = File::open(path)?;
-        Ok(match name.ends_with(".zst") {
-            true => history::read(BufReader::new(zstd::Decoder::new(file)?))?,
-            false => history::read(BufReader::new(file))?,
-        })
-    };
+    let read = || -> Result<History> { Ok(history::read(open_history(path)?)?) };
     let history = read().with_context(|| format!("cannot read {}", path.display()))?;
     let partial = name.contains(&format!("{PARTIAL}."));
     Ok((history, if partial { FinalRead::Partial } else { FinalRead::Complete }))
+}
+
+/// Reads the history of an application. `None` if the file has another kind of history.
+pub fn read_application_history(path: &Path) -> Result<Option<application::event::History>> {
+    let read = || -> Result<_> {
+        let mut file = open_history(path)?;
+        let is_history = application::file::is_history(file.fill_buf()?);
+        Ok(is_history.then(|| application::file::read(file)).transpose()?)
+    };
+    read().with_context(|| format!("cannot read {}", path.display()))
+}
+
+fn open_history(path: &Path) -> Result<BufReader<Box<dyn Read>>> {
+    let file = File::open(path)?;
+    Ok(BufReader::new(match path.extension().is_some_and(|it| it == "zst") {
+        true => Box::new(zstd::Decoder::new(file)?),
+        false => Box::new(file),
+    }))
 }
 
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {

@@ -9,21 +9,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use client::words::plural;
-use cluster::{BadDisk, LinkFaults, Role, ServerId};
+use cluster::{BadDisk, Role, ServerId, WallClock};
 use futures::future::try_join_all;
-use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::index;
+use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::active_faults::{ActiveFaults, Process};
 use super::confirm::{Connections, Endpoints, Watch};
 use super::describe::{describe, names};
+use super::network_faults::{self, NetworkFaults, Node};
+use super::supervisor::Supervisor;
 use super::switch::Switch;
 use super::targets::Targets;
 use crate::disk;
-use crate::experiment::{Act, Experiment, Fault, FaultTarget, Lasting, Way};
+use crate::experiment::{Act, Experiment, Fault, FaultTarget, Lasting};
 use crate::publisher::{RunClock, lock};
 use crate::system::{Signal, System, first_signal};
 
@@ -33,6 +35,8 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to look for partition leaders while another fault may keep the brokers from responding.
 const LEADERS_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long to wait for a response that is to be lost.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -55,17 +59,6 @@ pub(super) struct Injected {
     pub gradual: bool,
     /// Why the operation did not complete. It is expected to, regardless of other faults.
     pub failed: Option<String>,
-    /// The network faults that were applied.
-    disturbance: Disturbance,
-    /// The bytes that the affected links had blocked or forwarded before the fault.
-    felt_before: u64,
-}
-
-/// Network faults on a set of directed links between servers.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Disturbance {
-    ways: Vec<(ServerId, ServerId)>,
-    link_faults: LinkFaults,
 }
 
 /// What the injector is doing.
@@ -85,25 +78,52 @@ enum Step {
 }
 
 pub(super) struct Injector<'a> {
-    pub system: &'a Arc<dyn System>,
-    pub experiment: &'a Experiment,
-    pub topic: &'a str,
-    pub clock: RunClock,
-    pub random: StdRng,
+    system: &'a Arc<dyn System>,
+    experiment: &'a Experiment,
+    targets: Targets<'a>,
+    application: Option<&'a Supervisor>,
+    clock: RunClock,
+    random: StdRng,
     /// Which repeat this is, counted from 1.
-    pub number: u32,
+    number: u32,
     /// The mode switch in progress.
-    pub switch: Option<Switch>,
-    /// The active network faults.
-    pub disturbances: Vec<Disturbance>,
-    pub endpoints: Endpoints,
+    switch: Option<Switch>,
+    network: NetworkFaults<'a>,
+    endpoints: Endpoints,
     /// Shared with the faults that run in the background.
-    pub active: Arc<Mutex<ActiveFaults>>,
+    active: Arc<Mutex<ActiveFaults>>,
     /// The faults, by number, during which a server accessed its faulty disk.
-    pub disk_accesses: BTreeSet<(usize, ServerId)>,
+    disk_accesses: BTreeSet<(usize, ServerId)>,
+    /// The skewed readings of its targets' clocks before each fault.
+    clock_readings: BTreeMap<usize, u64>,
 }
 
-impl Injector<'_> {
+impl<'a> Injector<'a> {
+    pub(super) async fn new(
+        experiment: &'a Experiment,
+        number: u32,
+        targets: Targets<'a>,
+        application: Option<&'a Supervisor>,
+        clock: RunClock,
+    ) -> Result<Self> {
+        let system = targets.system;
+        Ok(Self {
+            system,
+            experiment,
+            targets,
+            application,
+            clock,
+            random: StdRng::seed_from_u64(experiment.seed_of(number)),
+            number,
+            switch: None,
+            network: NetworkFaults::new(system.network(), application.map(Supervisor::proxy)),
+            endpoints: Endpoints::find(system.as_ref()).await?,
+            active: Arc::default(),
+            disk_accesses: BTreeSet::new(),
+            clock_readings: BTreeMap::new(),
+        })
+    }
+
     /// Injects all faults. Calls `notify` for each just before its first signal.
     pub(super) async fn run(mut self, mut notify: impl FnMut(Notice<'_>)) -> Result<Vec<Injected>> {
         let begin_us = self.clock.now_us();
@@ -143,8 +163,26 @@ impl Injector<'_> {
                             notify(Notice::Applied);
                         }
                     }
-                    match fault.lasts {
-                        Lasting::Once => {
+                    match (fault.act, fault.lasts) {
+                        (Act::LoseResponse(api), _) => {
+                            let proxy =
+                                self.application.context("no application is running")?.proxy();
+                            let (lost, number, clock) = (
+                                proxy.lose_response(api, RESPONSE_TIMEOUT),
+                                done.len(),
+                                self.clock,
+                            );
+                            beside.spawn(async move {
+                                let none = (!lost.await)
+                                    .then(|| format!("the application got no {api:?} response"));
+                                (
+                                    number,
+                                    clock.now_us(),
+                                    Ok((format!("{api:?} responses pass again"), none)),
+                                )
+                            });
+                        }
+                        (_, Lasting::Once) => {
                             let (system, clock) = (self.system.clone(), self.clock);
                             let (servers, number) = (injected.servers.clone(), done.len());
                             let (act, endpoints) = (fault.act, self.endpoints.clone());
@@ -161,7 +199,7 @@ impl Injector<'_> {
                                 (number, clock.now_us(), what)
                             });
                         }
-                        lasts => {
+                        (_, lasts) => {
                             let lasts = after(lasts.seconds(self.system.session_ms()));
                             let restore = Step::Restore { fault: index, injected: done.len() };
                             steps.push((injected.at_us + lasts, restore));
@@ -214,7 +252,7 @@ impl Injector<'_> {
         number: usize,
         notify: &mut impl FnMut(Notice<'_>),
     ) -> Result<(Injected, Connections)> {
-        let targets = Targets { system: self.system, topic: self.topic };
+        let targets = self.targets;
         let meant = targets.all(&fault.whom, &mut self.random).await?;
         let running = targets.running()?;
         // Include servers that an overlapping fault has stopped, because that fault may end first.
@@ -222,17 +260,16 @@ impl Injector<'_> {
         let servers: Vec<ServerId> = meant.iter().copied().filter(is_target).collect();
         let from = targets.all(&fault.from, &mut self.random).await?;
         self.endpoints.add(self.system.as_ref(), &servers);
-        let mut disturbance = Disturbance::default();
-        if fault.act.is_of_the_network() {
-            let ways = self.ways(fault.act, &servers, Some(&from).filter(|from| !from.is_empty()));
-            disturbance = Disturbance { ways, link_faults: link_faults(fault.act) };
-        }
+        let links = self.links(fault, &servers, from);
         let mut idle = (servers.is_empty() && !meant.is_empty())
             .then(|| format!("the target was not running ({})", names(&Vec::from_iter(meant))));
-        if servers.is_empty() && fault.whom.iter().any(|whom| !whom.is_of_a_switch()) {
+        if servers.is_empty()
+            && !self.has_application(&fault.whom)
+            && fault.whom.iter().any(|whom| !whom.is_of_a_switch())
+        {
             idle.get_or_insert_with(|| "the cluster has no such servers".into());
         }
-        if fault.act.is_of_the_network() && disturbance.ways.is_empty() {
+        if fault.act.is_of_the_network() && links.is_empty() {
             idle.get_or_insert_with(|| "the fault matched no link between servers".into());
         }
         let is_alone = lock(&self.active).is_empty();
@@ -266,8 +303,6 @@ impl Injector<'_> {
             transient: fault.transient,
             gradual: fault.lasts == Lasting::Once,
             failed: None,
-            felt_before: self.felt(&disturbance),
-            disturbance,
             servers,
         };
         let mut signalled = injected.servers.clone();
@@ -283,6 +318,11 @@ impl Injector<'_> {
         injected.at_us = self.clock.now_us();
         if let Some(signal) = first_signal(fault.act) {
             self.send(&signalled, signal).await?;
+            if let Some(application) =
+                self.application.filter(|_| self.has_application(&fault.whom))
+            {
+                application.begin_fault(number, signal).await;
+            }
         }
         if let (true, Some(switch)) = (fault.whom.contains(&FaultTarget::Command), &mut self.switch)
         {
@@ -291,9 +331,10 @@ impl Injector<'_> {
                 (!killed).then(|| "the switch command had already exited".into());
         }
         match fault.act {
-            act if act.is_of_the_network() => {
-                self.disturbances.push(injected.disturbance.clone());
-                self.change_link_faults(&injected.disturbance.ways);
+            act if act.is_of_the_network() => self.network.begin(number, act, &links),
+            Act::Clock { .. } => {
+                let readings = self.set_clocks(&injected.servers)?;
+                self.clock_readings.insert(number, readings);
             }
             Act::Disk(_) => self.set_disks(&injected.servers)?,
             Act::Unplug | Act::Flip => self.damage(fault, &mut injected)?,
@@ -344,20 +385,65 @@ impl Injector<'_> {
                 self.start(&injected.servers).await?;
             }
             Act::Cut(_) | Act::Delay { .. } | Act::Throttle { .. } => {
-                let disturbance = &injected.disturbance;
-                if let Some(at) = self.disturbances.iter().position(|it| it == disturbance) {
-                    self.disturbances.swap_remove(at);
-                }
-                self.change_link_faults(&disturbance.ways);
-                if self.felt(disturbance) == injected.felt_before {
+                if !self.network.end(number) {
                     injected
                         .without_effect
                         .get_or_insert_with(|| "no traffic crossed the affected links".into());
                 }
             }
-            Act::Restart | Act::Replace | Act::Switch => {}
+            Act::Clock { .. } => {
+                if Some(self.set_clocks(&injected.servers)?) == self.clock_readings.remove(&number)
+                {
+                    injected
+                        .without_effect
+                        .get_or_insert_with(|| "no target read its wall clock".into());
+                }
+            }
+            Act::Restart | Act::Replace | Act::Switch | Act::LoseResponse(_) => {}
         }
-        Ok(())
+        self.application.map_or(Ok(()), |it| it.end_fault(number))
+    }
+
+    /// Whether these targets name the application or its region.
+    fn has_application(&self, targets: &[FaultTarget]) -> bool {
+        let region = self.experiment.application.region.as_deref();
+        targets
+            .iter()
+            .any(|it| *it == FaultTarget::Application || region.is_some() && it.region() == region)
+    }
+
+    fn links(
+        &self,
+        fault: &Fault,
+        servers: &[ServerId],
+        mut from: BTreeSet<ServerId>,
+    ) -> Vec<(Node, Node)> {
+        let mut has_application = self.has_application(&fault.from);
+        if fault.from.is_empty() {
+            from.extend(self.system.server_ids());
+            // Clients reach an isolated server, but not an isolated region other than their own.
+            has_application = self.experiment.application.region.is_some()
+                && fault.whom.iter().any(|it| it.region().is_some());
+        }
+        let targets = servers.iter().copied().map(Node::Server);
+        let targets = targets.chain(self.has_application(&fault.whom).then_some(Node::Application));
+        let peers =
+            from.into_iter().map(Node::Server).chain(has_application.then_some(Node::Application));
+        network_faults::links(fault.act, &targets.collect(), &peers.collect())
+    }
+
+    /// Applies the active skews. Returns the servers' skewed readings until now.
+    fn set_clocks(&self, servers: &[ServerId]) -> Result<u64> {
+        let set = |&server: &ServerId| {
+            let clock: WallClock =
+                self.system.wall_clock(server).context("clock skew is not enabled")?;
+            let readings = clock
+                .skewed_readings()
+                .with_context(|| format!("cannot skew the clock of {server}"))?;
+            clock.set_offset(lock(&self.active).skew_ms(server))?;
+            Ok(readings)
+        };
+        servers.iter().map(set).sum()
     }
 
     async fn send(&self, servers: &[ServerId], signal: Signal) -> Result<()> {
@@ -411,7 +497,7 @@ impl Injector<'_> {
             FaultTarget::Leader(partition) | FaultTarget::Follower(partition) => Some(*partition),
             _ => None,
         });
-        let partition = format!("{}-{}", self.topic, partition.unwrap_or(0));
+        let partition = format!("{}-{}", self.targets.topic, partition.unwrap_or(0));
         for server in &injected.servers {
             let disk = self.disk(*server)?;
             let damaged = match fault.act {
@@ -428,63 +514,6 @@ impl Injector<'_> {
             }
         }
         Ok(())
-    }
-
-    /// All links between one of `servers` and another server, limited to the servers in `from` if given. Servers on the
-    /// same side of a network partition still reach each other.
-    fn ways(
-        &self,
-        act: Act,
-        servers: &[ServerId],
-        from: Option<&BTreeSet<ServerId>>,
-    ) -> Vec<(ServerId, ServerId)> {
-        let (is_cut, way) = match act {
-            Act::Cut(way) => (true, way),
-            _ => (false, Way::Both),
-        };
-        let all = self.system.servers().unwrap_or_default().into_iter().map(|(id, _)| id);
-        let others: Vec<ServerId> = all
-            .filter(|id| !is_cut || !servers.contains(id))
-            .filter(|id| from.is_none_or(|from| from.contains(id)))
-            .collect();
-        let mut ways = Vec::new();
-        for inside in servers {
-            for outside in others.iter().filter(|outside| *outside != inside) {
-                ways.extend((way != Way::In).then_some((*inside, *outside)));
-                ways.extend((way != Way::Out).then_some((*outside, *inside)));
-            }
-        }
-        ways
-    }
-
-    /// Applies the combined effect of all active network faults to these links.
-    fn change_link_faults(&self, ways: &[(ServerId, ServerId)]) {
-        let Some(network) = self.system.network() else { return };
-        for way in ways {
-            let there = self.disturbances.iter().filter(|it| it.ways.contains(way));
-            let link_faults = there.map(|it| it.link_faults).fold(LinkFaults::default(), worse);
-            network.set(&way.0, &way.1, link_faults);
-        }
-    }
-
-    /// The bytes that a network fault has affected on its links so far.
-    fn felt(&self, disturbance: &Disturbance) -> u64 {
-        let Some(network) = self.system.network() else { return 0 };
-        let felt = |(from, to): &(ServerId, ServerId)| match disturbance.link_faults.cut {
-            true => network.held(from, to),
-            false => network.passed(from, to),
-        };
-        disturbance.ways.iter().map(felt).sum()
-    }
-}
-
-/// Combines two faults on the same link.
-fn worse(one: LinkFaults, other: LinkFaults) -> LinkFaults {
-    LinkFaults {
-        cut: one.cut || other.cut,
-        delay: one.delay.max(other.delay),
-        jitter: one.jitter.max(other.jitter),
-        bytes_per_s: one.bytes_per_s.into_iter().chain(other.bytes_per_s).min(),
     }
 }
 
@@ -543,22 +572,6 @@ async fn go_through(
     Ok((format!("{} restored", names(servers)), unconfirmed))
 }
 
-fn link_faults(act: Act) -> LinkFaults {
-    let fair = LinkFaults::default();
-    match act {
-        Act::Cut(_) => LinkFaults { cut: true, ..fair },
-        Act::Delay { delay_ms, jitter_ms } => LinkFaults {
-            delay: Duration::from_millis(delay_ms.into()),
-            jitter: Duration::from_millis(jitter_ms.into()),
-            ..fair
-        },
-        Act::Throttle { kb_per_s } => {
-            LinkFaults { bytes_per_s: Some(kb_per_s.saturating_mul(1000)), ..fair }
-        }
-        _ => fair,
-    }
-}
-
 /// Waits until all servers are running and all replicas are in sync. The error reports what is missing.
 pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
@@ -579,18 +592,4 @@ pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> 
 fn is_hit_again(faults: &[Injected]) -> bool {
     let Some((first, later)) = faults.split_first() else { return false };
     later.iter().flat_map(|it| &it.servers).any(|id| first.servers.contains(id))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn faults_that_meet_do_not_undo_each_other() {
-        let cut = link_faults(Act::Cut(Way::Both));
-        let slow = link_faults(Act::Delay { delay_ms: 100, jitter_ms: 0 });
-        let both = worse(cut, slow);
-        assert!(both.cut && both.delay == Duration::from_millis(100));
-        assert_eq!(worse(LinkFaults::default(), slow), slow);
-    }
 }

@@ -15,6 +15,9 @@ pub struct Invocation {
     pub options: Vec<String>,
     /// The value of `--only`.
     pub only: Option<u32>,
+    /// The command after `--`.
+    #[serde(default)]
+    pub application: Vec<String>,
 }
 
 impl Invocation {
@@ -27,6 +30,8 @@ impl Invocation {
         }
         words.extend(self.options.iter().map(String::as_str));
         words.extend(only.iter().flat_map(|only| ["--only", only.as_str()]));
+        words.extend(self.application.first().map(|_| "--"));
+        words.extend(self.application.iter().map(String::as_str));
         words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
     }
 
@@ -61,7 +66,7 @@ mod tests {
             mode: "none".into(),
             beside: vec!["/my clusters/a.toml".into(), "kafka-4.3".into()],
             options: vec!["--set".into(), "load.acks=1".into()],
-            only: None,
+            ..Invocation::default()
         };
         let words = shlex::split(&invocation.of_repeat(2, None).line()).unwrap();
         let beside = "/my clusters/a.toml,kafka-4.3";

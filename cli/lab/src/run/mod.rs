@@ -13,24 +13,29 @@
 
 mod active_faults;
 mod admin;
+pub mod application;
 mod conditions;
 mod confirm;
 mod cost;
 pub mod cycle;
 mod describe;
+mod elections;
 mod explanation;
 mod folder;
 mod host;
 mod inject;
 mod invocation;
+mod latency;
 mod measures;
 mod metadata_watcher;
+mod network_faults;
 mod proof;
 mod recording;
 mod repeat;
 mod replay;
 mod replicas;
 mod setup;
+mod supervisor;
 mod switch;
 mod targets;
 mod topics;
@@ -53,11 +58,13 @@ use topics::Topics;
 
 pub use conditions::Conditions;
 pub(crate) use conditions::shown_value;
+pub use elections::Elections;
 pub use explanation::CriticalPath;
-pub use folder::{Folder, RunOptions, read_history};
+pub use folder::{Folder, RunOptions, read_application_history, read_history};
 pub(crate) use folder::{read_experiment, read_json, write_json};
 pub use host::Host;
 pub use invocation::Invocation;
+pub use latency::{Latencies, RoundTrip};
 pub use replay::Replay;
 pub use setup::{DURABILITY_KEYS, Setup};
 
@@ -122,6 +129,8 @@ pub enum Moment<'a> {
     },
     /// A repeat has finished.
     Ends(&'a Cycle),
+    /// A repeat with the user's application has finished.
+    ApplicationEnds(&'a application::ApplicationRun),
 }
 
 /// The results of a run.
@@ -245,7 +254,7 @@ fn repeat_of<'a>(
     number: u32,
     topics: &'a Topics,
 ) -> Repeat<'a> {
-    let seed = plan.experiment.seed.wrapping_mul(1_000_003).wrapping_add(number.into());
+    let seed = plan.experiment.seed_of(number);
     let limits = plan.limits_of(system.as_ref());
     Repeat { system, experiment: &plan.experiment, number, seed, topics, limits }
 }
@@ -274,7 +283,7 @@ async fn one(
     cycle.infer_unobserved();
     plan.folder.keep(&cycle, history.as_ref(), cycle.read_back)?;
     if cycle.verdict != Judgement::Pass {
-        plan.folder.keep_logs(&cycle, system.as_ref(), &marks)?;
+        plan.folder.keep_logs(number, system.as_ref(), &marks)?;
     }
     told(Moment::Ends(&cycle));
     Ok(cycle)

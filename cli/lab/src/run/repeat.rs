@@ -9,23 +9,23 @@ use anyhow::{Context, Result};
 use client::Client;
 use cluster::{Mode, Role, ServerId};
 use critical_path::{Outage, Recorded};
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use recorder::PartitionId;
 
 use super::admin::{Answers, Requests};
 use super::conditions::Conditions;
-use super::confirm::Endpoints;
 use super::cost::Meter;
 use super::cycle::{
     Anomaly, Broken, Checks, Cost, Cycle, Event, Gaps, Group, Judge, Offending, Unobserved,
 };
+use super::elections::{ElectionWatcher, Elections};
 use super::explanation::CriticalPath;
 use super::inject::{Injected, Injector, Notice, wait_until_healthy};
+use super::latency::{self, Latencies};
 use super::metadata_watcher::{Hit, MetadataWatcher, Said};
 use super::recording::{Collector, Recording};
 use super::replay::{Replay, Sources};
 use super::setup::Setup;
+use super::targets::Targets;
 use super::topics::{self, Topics};
 use super::verdict::Weighing;
 use super::{measures, proof, replicas};
@@ -38,7 +38,7 @@ use crate::system::System;
 use history::{FinalRead, History, Judgement};
 
 /// How long a cluster may take to be healthy before the first fault and after the last one.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Added to the health timeout for each idle partition.
 const HEALTH_TIMEOUT_PER_PARTITION: Duration = Duration::from_millis(2);
 /// The health timeout after a fault hit the wrong broker, which the lab does not restart.
@@ -85,6 +85,7 @@ struct Evidence {
     /// The outage of each partition, in the gap that the experiment measures.
     outages: Vec<Option<Silence>>,
     unobserved: Unobserved,
+    elections: Elections,
 }
 
 impl Repeat<'_> {
@@ -147,26 +148,22 @@ impl Repeat<'_> {
         let setup = Setup::read(system, topic, &keys).await;
         let retention = Retention::of(&setup.topic_config);
         load.permit_deletion(retention);
-        let endpoints = Endpoints::find(system).await?;
+        let elections = ElectionWatcher::begin(self.system, self.experiment).await;
         let bootstrap = system.bootstrap()?;
         let group = settings::group_id(topic);
         let admin = Requests::begin(bootstrap.clone(), topic.to_owned(), clock);
         let metadata_watcher = MetadataWatcher::begin(&bootstrap, topic, &group, clock);
         let collector = Collector::begin(self.system, topic, clock);
         let meter = Meter::begin(self.system);
-        let injector = Injector {
+        let transactional_id = settings::transactional_id(topic, 0);
+        let targets = Targets {
             system: self.system,
-            experiment: self.experiment,
+            topology: &self.experiment.topology,
             topic,
-            clock,
-            random: StdRng::seed_from_u64(self.seed),
-            number: self.number,
-            switch: None,
-            disturbances: Vec::new(),
-            active: Arc::default(),
-            disk_accesses: BTreeSet::new(),
-            endpoints,
+            group: Some(&group),
+            transactional_id: Some(&transactional_id),
         };
+        let injector = Injector::new(self.experiment, self.number, targets, None, clock).await?;
         let (writes, reads, group_reads) = load.gaps();
         let measured = match self.experiment.measure {
             Measure::Writes => writes,
@@ -226,6 +223,7 @@ impl Repeat<'_> {
         unobserved.add_if(said.leaders.is_empty(), "two_leaders");
         let recording = collector.end().await;
         unobserved.add_if(recording.as_ref().is_some_and(|it| it.overflowed), "events");
+        let elections = elections.end(&faults).await;
         told("reading back all records");
         let mut load = load.stop_and_check().await?;
         if is_gone {
@@ -256,6 +254,7 @@ impl Repeat<'_> {
             setup,
             conditions,
             outages,
+            elections,
             unobserved,
         })
     }
@@ -349,7 +348,18 @@ impl Repeat<'_> {
             rebalances: load.rebalances,
             redelivered: load.redelivered,
         });
+        let window_us =
+            fault_us..faults.iter().filter_map(|it| it.until_us).max().unwrap_or(u64::MAX);
+        let latency = Latencies {
+            write: latency::during(
+                &window_us,
+                load.acknowledgements.iter().map(|it| (it.due_us, it.at_us)),
+            ),
+            admin: latency::during(&window_us, admin.spans_us.iter().copied()),
+            links: latency::round_trips(self.system.as_ref(), &self.experiment.topology),
+        };
         let (judgement, reasons) = Weighing {
+            latency: &latency,
             verdict,
             anomalies: &anomalies,
             guarantee: self.experiment.load.guarantee,
@@ -408,6 +418,8 @@ impl Repeat<'_> {
             conditions: Some(evidence.conditions.clone()),
             critical_path,
             replay: Some(replay),
+            latency,
+            elections: evidence.elections.clone(),
         })
     }
 
@@ -488,7 +500,7 @@ fn hits(faults: &[Injected]) -> Vec<Hit> {
     faults.iter().flat_map(of).collect()
 }
 
-fn broken(fault: &Injected, seconds: &impl Fn(u64) -> f64) -> Broken {
+pub(super) fn broken(fault: &Injected, seconds: &impl Fn(u64) -> f64) -> Broken {
     Broken {
         what: fault.what.clone(),
         servers: fault.servers.clone(),
@@ -596,5 +608,7 @@ pub(super) fn without_result(repeat: &Repeat<'_>, error: &anyhow::Error) -> Cycl
         conditions: None,
         critical_path: None,
         replay: None,
+        latency: Latencies::default(),
+        elections: Elections::default(),
     }
 }

@@ -11,8 +11,7 @@ use kafka::messages::{FindCoordinatorRequest, MetadataResponse};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::experiment::FaultTarget;
-use crate::load::settings::{group_id, transactional_id};
+use crate::experiment::{FaultTarget, Topology};
 use crate::system::System;
 
 /// How long to wait for a leader or an active controller to target.
@@ -23,9 +22,13 @@ const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 
 /// Resolves targets against the cluster and the repeat's topic.
+#[derive(Clone, Copy)]
 pub(super) struct Targets<'a> {
     pub system: &'a Arc<dyn System>,
+    pub topology: &'a Topology,
     pub topic: &'a str,
+    pub group: Option<&'a str>,
+    pub transactional_id: Option<&'a str>,
 }
 
 impl Targets<'_> {
@@ -71,12 +74,33 @@ impl Targets<'_> {
             FaultTarget::ZooKeepers => return of_role(Role::ZooKeeper),
             FaultTarget::Broker(id) => return Ok(vec![ServerId::broker(id)]),
             FaultTarget::GroupCoordinator => {
-                return self.coordinator(GROUP_KEY, &group_id(self.topic)).await;
+                return self
+                    .coordinator(
+                        GROUP_KEY,
+                        self.group.context("the application has used no group")?,
+                    )
+                    .await;
             }
             FaultTarget::TransactionCoordinator => {
-                return self.coordinator(TRANSACTION_KEY, &transactional_id(self.topic, 0)).await;
+                return self
+                    .coordinator(
+                        TRANSACTION_KEY,
+                        self.transactional_id
+                            .context("the application has used no transactional ID")?,
+                    )
+                    .await;
             }
-            FaultTarget::ActiveController => {
+            FaultTarget::Application => return Ok(Vec::new()),
+            FaultTarget::Region(name) => {
+                let all = self.system.server_ids().into_iter();
+                return Ok(all.filter(|it| self.topology.region_of(*it) == Some(&name)).collect());
+            }
+            FaultTarget::QuorumLeader
+                if self.system.needs_ensemble() && !of_role(Role::ZooKeeper)?.is_empty() =>
+            {
+                return Ok(vec![self.ensemble_leader().await?]);
+            }
+            FaultTarget::ActiveController | FaultTarget::QuorumLeader => {
                 return Ok(vec![self.system.active_controller().await?]);
             }
             FaultTarget::ZooKeeperLeader => return Ok(vec![self.ensemble_leader().await?]),

@@ -4,6 +4,7 @@ use client::words::plural;
 
 use super::cycle::{Anomaly, Gaps, Group, Judge};
 use super::inject::Injected;
+use super::latency::Latencies;
 use crate::experiment::{Guarantee, Limits};
 use history::{Judgement, Verdict};
 
@@ -14,6 +15,7 @@ pub(super) struct Weighing<'a> {
     pub guarantee: Guarantee,
     pub group: Option<Group>,
     pub gaps: &'a Gaps,
+    pub latency: &'a Latencies,
     pub limits: &'a Limits,
     pub faults: &'a [Injected],
     pub judge: &'a Judge,
@@ -43,6 +45,19 @@ impl Weighing<'_> {
                 ));
             }
         }
+        let mut unmeasured = None;
+        for (what, latency, limit_ms) in [
+            ("writes", self.latency.write, self.limits.write_p99_ms),
+            ("admin requests", self.latency.admin, self.limits.admin_p99_ms),
+        ] {
+            match (latency.map(|it| it.p99_ms), limit_ms) {
+                (Some(p99_ms), Some(limit_ms)) if p99_ms > f64::from(limit_ms) => broken.push(format!(
+                    "the p99 latency of {what} was {p99_ms:.0} ms, exceeding the limit of {limit_ms} ms"
+                )),
+                (None, Some(_)) => unmeasured = Some(format!("no {what} were measured during the faults")),
+                _ => {}
+            }
+        }
         broken.extend(self.stopped.iter().cloned());
         broken.extend(self.faults.iter().filter_map(|fault| fault.failed.clone()));
         let bystander = self.faults.iter().find_map(|fault| Some((fault, fault.bystander?)));
@@ -67,6 +82,7 @@ impl Weighing<'_> {
                 fault.what
             )
         }));
+        open.extend(unmeasured);
         if !self.judge.noticed {
             open.push("the checker self-test failed to detect a removed record".into());
         }
@@ -114,6 +130,7 @@ mod tests {
                 guarantee: Guarantee::ExactlyOnce,
                 group: None,
                 gaps: &Gaps::default(),
+                latency: &Latencies::default(),
                 limits: &Limits::default(),
                 faults: &[],
                 judge: &judge,

@@ -8,8 +8,8 @@ use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use client::Bootstrap;
 use cluster::{
-    BadDisk, LocalCluster, Mode, Network, Role, ServerId, Status, Target, UpOptions, Which,
-    find_binaries,
+    BadDisk, LocalCluster, Mode, Network, Role, ServerId, Status, Target, UpOptions, WallClock,
+    Which, find_binaries,
 };
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -19,7 +19,7 @@ use super::{
     System, Timeout, healthy, session_settings, timeouts_of_janus,
 };
 use crate::disk;
-use crate::experiment::{Experiment, Timeouts};
+use crate::experiment::{Experiment, Timeouts, Topology};
 
 /// The retry backoff of a mode switch.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +36,7 @@ pub struct Janus {
     session_ms: u32,
     /// Whether the experiment switches the mode.
     switches: bool,
+    topology: Topology,
     /// Removed at the end.
     _folder: TempDir,
 }
@@ -78,6 +79,11 @@ impl Janus {
         if experiment.needs_proxies() {
             cluster = cluster.with_links();
         }
+        let has_ensemble = mode == Mode::ZooKeeper || experiment.switches_the_mode();
+        if experiment.skews_clocks() || has_ensemble && experiment.needs_ensemble_proxies() {
+            cluster = cluster.with_preload()?;
+        }
+        let cluster = cluster.with_racks(experiment.topology.racks(experiment.cluster.brokers));
         // An explicit setting overrides the experiment's timeout preset.
         let set = options.set.iter().rev().find(|(key, _)| key == SESSION);
         let session_ms = set.and_then(|(_, value)| value.parse().ok()).unwrap_or(session_ms);
@@ -87,8 +93,15 @@ impl Janus {
             options,
             session_ms,
             switches: experiment.switches_the_mode(),
+            topology: experiment.topology.clone(),
             _folder: folder,
         })
+    }
+
+    fn apply_topology(&self) {
+        if let Some(network) = self.network() {
+            self.topology.apply(network, &self.server_ids());
+        }
     }
 }
 
@@ -142,7 +155,9 @@ impl System for Janus {
     }
 
     async fn up(&self) -> Result<()> {
-        self.cluster.up(&self.options).await?;
+        let mut started = self.cluster.launch(&self.options).await?;
+        self.apply_topology();
+        self.cluster.wait_until_started(&mut started).await?;
         if self.switches {
             // Start ZooKeeper now, so that slow JVM startup is not measured as part of the switch.
             self.cluster.start_ensemble().await?;
@@ -150,6 +165,7 @@ impl System for Janus {
         if self.switches && self.cluster.network().is_some() {
             // Restart, because servers read the addresses of the ZooKeeper proxies only at startup.
             self.cluster.down().await?;
+            self.apply_topology();
             self.cluster.up(&UpOptions::default()).await?;
             self.cluster.start_ensemble().await?;
         }
@@ -167,6 +183,7 @@ impl System for Janus {
             }
         }
         self.cluster.down().await?;
+        self.cluster.network().into_iter().for_each(Network::reset);
         self.cluster.wipe().await
     }
 
@@ -236,6 +253,10 @@ impl System for Janus {
 
     fn bad_disk(&self, server: ServerId) -> Option<BadDisk> {
         self.cluster.bad_disk(server)
+    }
+
+    fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
+        self.cluster.wall_clock(server)
     }
 
     async fn replace(&self, server: ServerId) -> Result<()> {

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use client::{Bootstrap, Client};
 use cluster::{
     BadDisk, KafkaCluster, KafkaOptions, KafkaRelease, Mode, Network, Process, Role, ServerId,
-    Status, find_binaries, find_disk_faults,
+    Status, WallClock, find_binaries, find_disk_faults,
 };
 use rustix::process::Signal as Sent;
 use tempfile::TempDir;
@@ -20,7 +20,7 @@ use super::{
     Capabilities, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG, SESSION, Signal, System,
     Timeout, session_settings,
 };
-use crate::experiment::{Experiment, Timeouts};
+use crate::experiment::{Experiment, Timeouts, Topology};
 use crate::publisher::lock;
 
 /// How long a process may take to end.
@@ -35,6 +35,8 @@ pub struct ApacheKafka {
     session_ms: u32,
     /// `None` while nothing runs.
     cluster: Mutex<Option<KafkaCluster>>,
+    network: Option<Network<ServerId>>,
+    topology: Topology,
     /// Removed at the end.
     folder: TempDir,
 }
@@ -66,6 +68,11 @@ impl ApacheKafka {
         if experiment.needs_bad_disks() {
             options.disk_faults = Some(find_disk_faults(&find_binaries()?)?);
         }
+        let network = experiment.needs_proxies().then(Network::default);
+        if network.is_some() || experiment.skews_clocks() {
+            options.preload = Some(find_disk_faults(&find_binaries()?)?);
+        }
+        options.racks = experiment.topology.racks(experiment.cluster.brokers);
         options.security = experiment.cluster.security.clone();
         options.brokers = experiment.cluster.brokers as i32;
         options.coordinators = experiment.cluster.controllers as i32;
@@ -85,7 +92,14 @@ impl ApacheKafka {
                 options.settings.push((key.to_owned(), value.to_string()));
             }
         }
-        Ok(Self { options, session_ms, cluster: Mutex::default(), folder })
+        Ok(Self {
+            options,
+            session_ms,
+            cluster: Mutex::default(),
+            network,
+            topology: experiment.topology.clone(),
+            folder,
+        })
     }
 
     fn with<T>(&self, look: impl FnOnce(&mut KafkaCluster) -> Result<T>) -> Result<T> {
@@ -161,9 +175,13 @@ impl System for ApacheKafka {
             .context("cannot create a temporary directory")?
             .keep();
         let mut cluster = KafkaCluster::make(&folder, self.options.clone()).await?;
+        if let Some(network) = &self.network {
+            cluster.route_through(network).await?;
+        }
         // Start the brokers last. Six JVMs that start at once starve each other on a small machine: ZooKeeper servers
         // miss each other's votes and back off, and brokers time out waiting for them.
         let servers: Vec<ServerId> = cluster.servers().iter().map(|server| server.id).collect();
+        self.network.iter().for_each(|it| self.topology.apply(it, &servers));
         for of_brokers in [false, true] {
             for id in servers.iter().filter(|id| (id.role == Role::Broker) == of_brokers) {
                 cluster.start(*id)?;
@@ -176,6 +194,7 @@ impl System for ApacheKafka {
 
     async fn down(&self) -> Result<()> {
         let cluster = lock(&self.cluster).take();
+        self.network.iter().for_each(Network::reset);
         // Dropping the cluster kills its processes and blocks until they have exited.
         tokio::task::spawn_blocking(move || drop(cluster)).await.context("cannot stop Apache Kafka")
     }
@@ -274,7 +293,11 @@ impl System for ApacheKafka {
     }
 
     fn network(&self) -> Option<&Network<ServerId>> {
-        None
+        self.network.as_ref()
+    }
+
+    fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
+        lock(&self.cluster).as_ref()?.wall_clock(server)
     }
 
     fn bad_disk(&self, server: ServerId) -> Option<BadDisk> {

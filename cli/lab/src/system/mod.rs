@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use async_trait::async_trait;
 use client::Bootstrap;
-use cluster::{BadDisk, BrokerState, Health, Mode, Network, ServerId, Status};
+use cluster::{BadDisk, BrokerState, Health, Mode, Network, ServerId, Status, WallClock};
 use serde::{Deserialize, Serialize};
 
 use crate::experiment::{Act, Timeouts};
@@ -95,6 +95,11 @@ pub trait System: Send + Sync {
     /// Every server, and its process where one runs.
     fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>>;
 
+    /// Every server, whether or not it runs.
+    fn server_ids(&self) -> Vec<ServerId> {
+        self.servers().unwrap_or_default().into_iter().map(|(id, _)| id).collect()
+    }
+
     /// The currently active controller.
     async fn active_controller(&self) -> Result<ServerId>;
 
@@ -136,6 +141,11 @@ pub trait System: Send + Sync {
 
     /// A server's disk, if disk fault injection is available.
     fn bad_disk(&self, _server: ServerId) -> Option<BadDisk> {
+        None
+    }
+
+    /// A server's wall clock, if clock skew is available.
+    fn wall_clock(&self, _server: ServerId) -> Option<WallClock> {
         None
     }
 

@@ -22,7 +22,7 @@ pub struct Capabilities {
 pub fn cannot(system: &dyn System, experiment: &Experiment) -> Option<String> {
     let has = system.capabilities();
     experiment.faults.iter().find_map(|fault| {
-        let mut targets = fault.whom.iter().chain(&fault.from);
+        let mut targets = fault.targets();
         unsupported_action(system, &has, experiment, fault).map(str::to_owned).or_else(|| {
             targets.find_map(|it| {
                 Some(format!("cannot target {it}: {}", missing_target(&has, experiment, *it)?))
@@ -42,7 +42,7 @@ fn unsupported_action(
     let lacks = |it| signal == Some(it) && has.missing_signals.contains(&it);
     let reasons = [
         (
-            act.is_of_the_network() && system.network().is_none(),
+            experiment.needs_proxies() && system.network().is_none(),
             "this system does not support network fault injection",
         ),
         (
@@ -68,27 +68,11 @@ fn unsupported_action(
             "cut = \"all\" leaves no server on the other side; name one side of the partition",
         ),
         (
-            has.zookeepers > 1 && affects_ensemble_links(fault),
-            "network faults between ZooKeeper servers are not supported; target brokers and \
-             controllers, whose connections to the ensemble are included",
+            matches!(act, Act::Clock { .. }) && system.description().is_some(),
+            "this system does not support clock skew",
         ),
     ];
     reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
-}
-
-/// Whether a link of the fault has a ZooKeeper server at both ends. Those links have no proxies.
-fn affects_ensemble_links(fault: &Fault) -> bool {
-    let includes_one = |targets: &[FaultTarget]| {
-        targets.iter().any(|it| {
-            it.is_of_the_ensemble() || matches!(it, FaultTarget::All | FaultTarget::Majority)
-        })
-    };
-    let stays_together =
-        matches!(fault.act, Act::Cut(_)) && fault.whom.contains(&FaultTarget::ZooKeepers);
-    fault.act.is_of_the_network()
-        && includes_one(&fault.whom)
-        && (fault.from.is_empty() || includes_one(&fault.from))
-        && !stays_together
 }
 
 fn missing_target(
@@ -99,7 +83,11 @@ fn missing_target(
     let load = &experiment.load;
     let adds_brokers = experiment.faults.iter().any(|it| it.act == Act::Replace);
     let is_replicated = load.replication_factor.map_or(has.brokers.len() > 1, |it| it > 1);
+    let has_application = !experiment.application.command.is_empty();
     Some(match target {
+        FaultTarget::GroupCoordinator | FaultTarget::TransactionCoordinator if has_application => {
+            return None;
+        }
         FaultTarget::Leader(index) | FaultTarget::Follower(index)
             if load.partitions <= index as u32 =>
         {

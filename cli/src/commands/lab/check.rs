@@ -1,12 +1,12 @@
 //! `janus lab check`: verifies the records in saved histories.
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use anyhow::Result;
-use history::{Verdict, check};
+use history::{Judgement, check};
 use lab::report::together;
-use lab::run::read_history;
+use lab::run::{read_application_history, read_history};
 use serde::Serialize;
 
 use super::show::conclude_with;
@@ -18,6 +18,60 @@ struct Checked {
     history: PathBuf,
     #[serde(flatten)]
     verdict: Verdict,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Verdict {
+    Workload(Box<history::Verdict>),
+    Application {
+        verdict: Judgement,
+        #[serde(flatten)]
+        records: application::Verdict,
+    },
+}
+
+impl Verdict {
+    fn of(path: &Path) -> Result<Self> {
+        if let Some(history) = read_application_history(path)? {
+            let records = application::check(&history);
+            return Ok(Self::Application { verdict: records.judgement(), records });
+        }
+        let (history, final_read) = read_history(path)?;
+        Ok(Self::Workload(Box::new(check(&history, final_read))))
+    }
+
+    fn judgement(&self) -> Judgement {
+        match self {
+            Self::Workload(it) => it.verdict,
+            Self::Application { verdict, .. } => *verdict,
+        }
+    }
+
+    fn reasons(&self) -> Vec<String> {
+        match self {
+            Self::Workload(it) => {
+                it.violations().map(|(name, it)| format!("{} {name}", it.count)).collect()
+            }
+            Self::Application { records, .. } => records.reasons(),
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Workload(it) => it.fmt(f),
+            Self::Application { verdict, records } => {
+                writeln!(
+                    f,
+                    "{verdict}: {} acknowledged, {} consumed",
+                    records.acknowledged, records.consumed
+                )?;
+                records.reasons().iter().try_for_each(|it| writeln!(f, "  {}", text::escape(it)))
+            }
+        }
+    }
 }
 
 fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
@@ -48,9 +102,8 @@ pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
         .map_err(|error| Usage::new(format!("cannot read {}: {error}", path.display())))?;
     let mut checked = Vec::new();
     for history in paths {
-        let (evidence, final_read) =
-            read_history(&history).map_err(|error| Unknown(format!("{error:#}")))?;
-        checked.push(Checked { history, verdict: check(&evidence, final_read) });
+        let verdict = Verdict::of(&history).map_err(|error| Unknown(format!("{error:#}")))?;
+        checked.push(Checked { history, verdict });
     }
     match output.format {
         Format::Json => output.show(&checked, Default::default)?,
@@ -64,9 +117,7 @@ pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
         "this verifies only the records; the verdict of a run, in its report, also covers faults, \
          recovery and limits",
     );
-    let broken = checked.iter().flat_map(|it| it.verdict.violations());
-    let mut reasons: Vec<String> =
-        broken.map(|(name, finding)| format!("{} {name}", finding.count)).collect();
+    let mut reasons = Vec::from_iter(checked.iter().flat_map(|it| it.verdict.reasons()));
     if reasons.is_empty() {
         let why = match checked.is_empty() {
             true => "no history was checked",
@@ -74,5 +125,5 @@ pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
         };
         reasons.push(why.into());
     }
-    conclude_with(together(checked.iter().map(|it| it.verdict.verdict)), &reasons)
+    conclude_with(together(checked.iter().map(|it| it.verdict.judgement())), &reasons)
 }

@@ -36,12 +36,22 @@ pub(super) async fn run(
 }
 
 /// Shows progress in one line, and prints each finished step above it.
-fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
+pub(super) fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
     let set_message = |line: String| bar.set_message(text::escape(&line).into_owned());
     match moment {
         Moment::Starts { system } => set_message(format!("starting {system}")),
         Moment::Told { system, repeat, what } => {
             set_message(format!("{system} {repeat}/{count}: {what}"))
+        }
+        Moment::ApplicationEnds(run) => {
+            let line = format!(
+                "{} {}/{count} {}: {}",
+                run.system_id,
+                run.repeat,
+                run.verdict,
+                run.reasons.join("; ")
+            );
+            bar.suspend(|| output.note(line.trim_end_matches(": ")));
         }
         Moment::Ends(cycle) => {
             let what = match cycle.reasons.as_slice() {

@@ -44,6 +44,9 @@ fn list(conditions: &Conditions) -> Markup {
         properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     };
     let mut rows = vec![("Faults", html! { @for it in &conditions.faults { (it) br; } })];
+    if !conditions.regions.is_empty() {
+        rows.push(("Regions", html! { @for it in &conditions.regions { (it) br; } }));
+    }
     for it in &conditions.timeouts {
         rows.push((&it.purpose, html! { (ms(it.ms.into())) ", " code { (it.setting) } }));
     }

@@ -3,6 +3,7 @@
 //! `verdict` has the result and its evidence, `results` the measurements, and `setup` the conditions.
 
 mod conditions;
+mod latency;
 mod phases;
 mod replay;
 mod results;
@@ -49,7 +50,8 @@ impl Single<'_> {
             (self.hero())
             @if !passed { (self.anomalies()) (self.records()) (self.events()) (self.checks()) }
             (self.setup()) (conditions::section_of(self.report)) (self.over_time()) (self.spread())
-            (phases::section_of(self.report)) (replay::section_of(&self.report.systems)) (self.partitions())
+            (phases::section_of(self.report)) (replay::section_of(&self.report.systems))
+            (latency::section_of(self.report)) (self.partitions())
             @if passed { (self.checks()) (self.anomalies()) }
             (self.proof()) (self.cost()) (not_covered(&self.report.not_shown)) (self.again())
         };

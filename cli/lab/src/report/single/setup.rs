@@ -96,6 +96,8 @@ impl Single<'_> {
             ("read gap", limits.read_gap_ms),
             ("group gap", limits.group_gap_ms),
             ("admin gap", limits.admin_gap_ms),
+            ("p99 write latency", limits.write_p99_ms),
+            ("p99 admin latency", limits.admin_p99_ms),
         ];
         html! {
             "set before the run: no lost, "

@@ -106,6 +106,18 @@ impl Metric {
                 ["false_failovers", "False failovers", "count", "from a broker that had not failed"]
             }
             Self::Memory => ["memory", "Peak memory", "MB", "all servers, including ZooKeeper"],
+            Self::WriteLatency => {
+                ["write_latency", "Write latency", "ms", "the median during the faults"]
+            }
+            Self::CommitLatency => {
+                ["commit_latency", "Commit latency", "ms", "the median time for a metadata change"]
+            }
+            Self::NeedlessElections => [
+                "needless_elections",
+                "Needless elections",
+                "count",
+                "of a controller or a ZooKeeper leader",
+            ],
             Self::Cpu => ["cpu", "CPU time", "s", "all servers, including ZooKeeper"],
         }
     }
@@ -138,6 +150,9 @@ impl Metric {
             Self::Duplicated => known("duplicated", run.checks.duplicated as f64),
             Self::FalseFailovers => run.false_failovers.map(|it| it as f64),
             Self::Memory => known("memory_mb", run.cost.memory_mb),
+            Self::WriteLatency => run.latency.write.map(|it| it.p50_ms),
+            Self::CommitLatency => run.latency.admin.map(|it| it.p50_ms),
+            Self::NeedlessElections => run.elections.needless.map(|it| it as f64),
             Self::Cpu => known("cpu_s", run.cost.cpu_s),
         }
     }

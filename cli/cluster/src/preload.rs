@@ -1,0 +1,75 @@
+//! Starts servers with the fault injection library, and controls its routes and its clock.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+
+use crate::disk::BadDisk;
+use crate::network::Network;
+use crate::state::{Server, ServerId};
+
+const ROUTES: &str = "routes";
+
+/// The wall clock of a server that was started with the library.
+#[derive(Clone, Debug)]
+pub struct WallClock(PathBuf);
+
+impl WallClock {
+    pub(crate) fn of(directory: &Path) -> Self {
+        Self(directory.join("clock"))
+    }
+
+    /// Takes effect at once, and survives a restart of the server.
+    pub fn set_offset(&self, offset_ms: i64) -> io::Result<()> {
+        File::options().write(true).open(&self.0)?.write_all_at(&offset_ms.to_ne_bytes(), 0)
+    }
+
+    /// How often the server has read its clock while it had an offset.
+    pub fn skewed_readings(&self) -> io::Result<u64> {
+        let mut count = [0; 8];
+        File::open(&self.0)?.read_exact_at(&mut count, 8)?;
+        Ok(u64::from_ne_bytes(count))
+    }
+}
+
+/// The environment of the server in `directory`. Disk faults have their own switch, because they slow every write down.
+pub(crate) fn variables(
+    directory: &Path,
+    preload: Option<&Path>,
+    disk_faults: Option<&Path>,
+) -> Vec<(&'static str, OsString)> {
+    let mut all = disk_faults.map(|it| BadDisk::of(directory).variables(it)).unwrap_or_default();
+    if let Some(library) = preload {
+        all.extend([
+            ("LD_PRELOAD", library.into()),
+            ("NETWORK_ROUTES_FILE", directory.join(ROUTES).into()),
+            ("CLOCK_SKEW_FILE", WallClock::of(directory).0.into()),
+        ]);
+    }
+    all
+}
+
+/// Routes each server's connections to every port of the others through `network`, from its next start.
+pub(crate) async fn write_routes(
+    network: &Network<ServerId>,
+    servers: &[&Server],
+    data: &Path,
+) -> Result<()> {
+    for from in servers {
+        let mut routes = String::new();
+        for to in servers.iter().filter(|to| to.id != from.id) {
+            for port in to.ports() {
+                let proxy = network.open(&from.id, &to.id, ([127, 0, 0, 1], port).into()).await;
+                let proxy = proxy.with_context(|| format!("cannot start a proxy for {}", to.id))?;
+                routes += &format!("{port} {proxy}\n");
+            }
+        }
+        let path = from.id.folder(data).join(ROUTES);
+        fs::write(&path, routes).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(())
+}

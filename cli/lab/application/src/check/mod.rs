@@ -1,0 +1,120 @@
+//! Checks a history. A finding names a cause only if the history contains the evidence for it.
+
+mod pipeline;
+mod reads;
+#[cfg(test)]
+mod tests;
+mod verdict;
+mod writes;
+
+use std::collections::BTreeMap;
+
+use crate::event::{Entry, Event, Expectations, FindingKind, History, Log, Partition};
+
+pub use verdict::{Cause, Finding, Latency, Verdict};
+
+/// What the checks of all partitions share.
+#[derive(Default)]
+struct Evidence<'a> {
+    expected: Expectations,
+    partitions: BTreeMap<&'a Partition, PartitionEvents<'a>>,
+    client_ids: BTreeMap<u64, &'a str>,
+    /// Whether a transaction committed, by producer ID, epoch and time.
+    transaction_ends: BTreeMap<(i64, i16, u64), bool>,
+    /// Waits count from here, so that the application's startup is not an outage.
+    first_fault_us: Option<u64>,
+}
+
+#[derive(Default)]
+struct PartitionEvents<'a> {
+    entries: Vec<&'a Entry>,
+    log: Option<&'a Log>,
+}
+
+pub fn check(history: &History) -> Verdict {
+    let mut verdict = Verdict::default();
+    let evidence = index(history, &mut verdict);
+    let (mut write_waits, mut deliveries) = (Vec::new(), BTreeMap::new());
+    let is_complete = verdict.incomplete.is_empty();
+    let mut unread = None;
+    for (partition, PartitionEvents { entries, log }) in &evidence.partitions {
+        if let Some(log) = log {
+            write_waits.extend(writes::check(&evidence, entries, log, &mut verdict));
+            deliveries.insert(*partition, reads::check(&evidence, entries, log, &mut verdict));
+        } else if entries
+            .iter()
+            .any(|it| matches!(it.event, Event::Produce(_) | Event::Fetch { .. }))
+        {
+            unread = Some(format!("{partition} was not read back"));
+        }
+    }
+    // Missing output proves nothing if the application had no chance to finish.
+    let has_finished = verdict.incomplete.is_empty() && unread.is_none();
+    pipeline::check(&evidence, &deliveries, has_finished, &mut verdict);
+    verdict.write_latency = Latency::of(write_waits);
+    if let (Some(latency), Some(limit)) = (verdict.write_latency, evidence.expected.write_p99_ms)
+        && latency.p99_ms > f64::from(limit)
+    {
+        let example = || {
+            format!("the 99th percentile is {:.0} ms, and the limit is {limit} ms", latency.p99_ms)
+        };
+        verdict.add(FindingKind::HighLatency, None, example);
+    }
+    if is_complete {
+        let is_idle = verdict.acknowledged == 0 && verdict.consumed == 0;
+        let idle = is_idle.then(|| "the application produced and consumed no record".to_owned());
+        verdict.incomplete.extend(unread.or(idle));
+    }
+    for finding in &mut verdict.findings {
+        finding.allowed = evidence.expected.allow.contains(&finding.kind);
+    }
+    verdict.findings.sort_by_key(|it| (it.allowed, it.kind, it.cause.is_none()));
+    verdict
+}
+
+fn index<'a>(history: &'a History, verdict: &mut Verdict) -> Evidence<'a> {
+    let mut evidence = Evidence { expected: history.expectations.clone(), ..Evidence::default() };
+    for entry in &history.entries {
+        match &entry.event {
+            Event::Produce(crate::event::Produce { partition, .. })
+            | Event::Fetch { partition, .. }
+            | Event::LatestOffset { partition, .. }
+            | Event::Commit { partition, .. }
+            | Event::Input { partition, .. }
+            | Event::Leader { partition, .. } => {
+                evidence.partitions.entry(partition).or_default().entries.push(entry);
+            }
+            Event::Log(log) => {
+                evidence.partitions.entry(&log.partition).or_default().log = Some(log)
+            }
+            Event::Connect { connection, client_id } => {
+                evidence.client_ids.insert(*connection, client_id);
+            }
+            Event::EndTransaction { producer_id, producer_epoch, committed } => {
+                evidence
+                    .transaction_ends
+                    .insert((*producer_id, *producer_epoch, entry.at_us), *committed);
+            }
+            Event::Fault { .. } => {
+                evidence.first_fault_us = evidence.first_fault_us.or(Some(entry.at_us))
+            }
+            Event::Incomplete { reason } => verdict.incomplete.push(reason.clone()),
+            Event::Stop | Event::End => {}
+        }
+    }
+    if history.entries.last().is_none_or(|it| it.event != Event::End) {
+        verdict.incomplete.push("the history is truncated".into());
+    }
+    evidence
+}
+
+impl Evidence<'_> {
+    /// The part of a wait that lies after the first fault.
+    fn wait_us(&self, from_us: u64, to_us: u64) -> Option<u64> {
+        to_us.checked_sub(from_us.max(self.first_fault_us?))
+    }
+
+    fn is_input(&self, partition: &Partition) -> bool {
+        self.expected.input.as_ref() == Some(&partition.0)
+    }
+}

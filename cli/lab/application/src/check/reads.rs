@@ -1,0 +1,96 @@
+//! Compares what the application consumed from a partition with the partition's log.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::{Cause, Evidence, FindingKind, Verdict};
+use crate::event::{Entry, Event, Log, State};
+
+/// How one record of the log reached the application.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Delivery {
+    pub count: u32,
+    /// Whether the consumer moved past it without receiving it.
+    pub is_skipped: bool,
+    acknowledged_us: Option<u64>,
+    first_us: Option<u64>,
+    is_uncommitted: bool,
+}
+
+/// Returns the delivery of each record in `log`.
+pub(super) fn check(
+    evidence: &Evidence<'_>,
+    entries: &[&Entry],
+    log: &Log,
+    verdict: &mut Verdict,
+) -> Vec<Delivery> {
+    let mut deliveries = vec![Delivery::default(); log.records.len()];
+    let (mut starts, mut latest) = (BTreeSet::new(), BTreeSet::new());
+    for &&Entry { at_us, ref event } in entries {
+        let mut acknowledge = |offset: i64, count: usize| {
+            let range = indexes(log, offset, offset.saturating_add(count as i64));
+            deliveries[range].iter_mut().for_each(|it| it.acknowledged_us = Some(at_us));
+        };
+        match event {
+            Event::Input { offset, .. } => acknowledge(*offset, 1),
+            Event::Produce(batch) => {
+                batch.offset.into_iter().for_each(|it| acknowledge(it, batch.records.len()))
+            }
+            Event::LatestOffset { offset, .. } => drop(latest.insert(*offset)),
+            Event::Commit { offset, .. } => drop(starts.insert(*offset)),
+            Event::Fetch { from, to, read_committed, .. } => {
+                starts.insert(*from);
+                for delivery in &mut deliveries[indexes(log, *from, *to)] {
+                    delivery.count += 1;
+                    delivery.first_us.get_or_insert(at_us);
+                    delivery.is_uncommitted |= !read_committed;
+                }
+            }
+            _ => {}
+        }
+    }
+    let partition = &log.partition;
+    for (stored, delivery) in log.records.iter().zip(&mut deliveries) {
+        let offset = stored.offset;
+        match (stored.state, delivery.first_us) {
+            (State::Aborted, _) if delivery.is_uncommitted => {
+                let example =
+                    || format!("{partition}: offset {offset} belongs to an aborted transaction");
+                verdict.add(FindingKind::AbortedRead, Some(Cause::ReadUncommitted), example);
+            }
+            (State::Committed, None) => {
+                let Some(next) = starts.range(offset.saturating_add(1)..).next() else { continue };
+                delivery.is_skipped = true;
+                let cause = latest.contains(next).then_some(Cause::ResetToLatest);
+                verdict.add(FindingKind::Skipped, cause, || {
+                    format!("{partition}: offsets {offset} to {} were never fetched", next - 1)
+                });
+            }
+            (State::Committed, Some(at_us)) => {
+                verdict.consumed += 1;
+                let wait_us =
+                    delivery.acknowledged_us.and_then(|it| evidence.wait_us(it.min(at_us), at_us));
+                let Some(wait_ms) = wait_us.map(|it| it as f64 / 1000.0) else { continue };
+                verdict.read_gap_ms = Some(wait_ms.max(verdict.read_gap_ms.unwrap_or(0.0)));
+                if let Some(limit) =
+                    evidence.expected.read_gap_ms.filter(|it| wait_ms > f64::from(*it))
+                {
+                    let example = || {
+                        format!(
+                            "{partition}: offset {offset} waited {wait_ms:.0} ms, and the limit is {limit} ms"
+                        )
+                    };
+                    verdict.add(FindingKind::SlowRead, None, example);
+                }
+            }
+            _ => {}
+        }
+    }
+    deliveries
+}
+
+/// Where the offsets `from..to` are in the log's records.
+fn indexes(log: &Log, from: i64, to: i64) -> Range<usize> {
+    let index = |offset| log.records.partition_point(|it| it.offset < offset);
+    index(from)..index(to.max(from))
+}

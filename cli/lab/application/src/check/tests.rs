@@ -1,0 +1,264 @@
+//! Each planted mistake must give its finding with its cause, and nothing else.
+
+use history::Judgement;
+
+use super::Cause::*;
+use super::FindingKind::*;
+use super::*;
+use crate::event::{Digest, Produce, State, Stored};
+
+const SECOND: u64 = 1_000_000;
+
+fn partition(topic: &str) -> Partition {
+    Partition(topic.into(), 0)
+}
+
+/// A history with one event per second.
+struct Run(History);
+
+impl Run {
+    fn new() -> Self {
+        Self(History::default()).then(Event::Fault { what: "killed broker 1".into() })
+    }
+
+    fn now(&self) -> u64 {
+        (self.0.entries.len() as u64 + 1) * SECOND
+    }
+
+    fn then(mut self, event: Event) -> Self {
+        self.0.entries.push(Entry { at_us: self.now(), event });
+        self
+    }
+
+    fn send(self, digests: &[Digest], offset: Option<i64>) -> Self {
+        self.send_with(digests, offset, |_| {})
+    }
+
+    fn send_with(
+        self,
+        digests: &[Digest],
+        offset: Option<i64>,
+        change: impl Fn(&mut Produce),
+    ) -> Self {
+        let records = digests.iter().map(|it| (*it, -1)).collect();
+        let sent_us = self.now() - 1;
+        let mut batch = Produce {
+            sent_us,
+            partition: partition("out"),
+            acks: -1,
+            records,
+            offset,
+            ..Produce::default()
+        };
+        change(&mut batch);
+        self.then(Event::Produce(batch))
+    }
+
+    fn fetch(self, topic: &str, from: i64, to: i64) -> Self {
+        self.then(Event::Fetch { partition: partition(topic), from, to, read_committed: false })
+    }
+
+    fn commit(self, offset: i64, transactional: bool) -> Self {
+        self.then(Event::Commit {
+            group: "g".into(),
+            partition: partition("in"),
+            offset,
+            transactional,
+        })
+    }
+
+    fn log(self, topic: &str, digests: &[Digest]) -> Self {
+        self.log_with(topic, digests, |_| {})
+    }
+
+    fn log_with(self, topic: &str, digests: &[Digest], change: impl Fn(&mut Log)) -> Self {
+        let stored =
+            |(offset, &digest)| Stored { offset, digest, key: digest, state: State::Committed };
+        let records = (0..).zip(digests).map(stored).collect();
+        let mut log = Log {
+            partition: partition(topic),
+            end: digests.len() as i64,
+            records,
+            ..Log::default()
+        };
+        change(&mut log);
+        self.then(Event::Log(log))
+    }
+
+    fn expecting(mut self, change: impl Fn(&mut Expectations)) -> Self {
+        change(&mut self.0.expectations);
+        self
+    }
+
+    /// Checks the history after a round trip through its file form.
+    fn verdict(self) -> Verdict {
+        let mut text = Vec::new();
+        crate::file::write(&self.then(Event::End).0, &mut text).unwrap();
+        assert!(crate::file::is_history(&text));
+        check(&crate::file::read(&*text).unwrap())
+    }
+
+    #[track_caller]
+    fn finds(self, kind: FindingKind, count: u64, cause: Option<Cause>) {
+        let verdict = self.verdict();
+        let found = Vec::from_iter(verdict.findings.iter().map(|it| (it.kind, it.count, it.cause)));
+        assert_eq!(found, [(kind, count, cause)]);
+        assert_eq!((verdict.judgement(), verdict.incomplete), (Judgement::Fail, Vec::new()));
+    }
+
+    #[track_caller]
+    fn passes(self) {
+        let verdict = self.verdict();
+        assert_eq!(verdict.judgement(), Judgement::Pass, "{verdict:?}");
+    }
+}
+
+fn idempotent(batch: &mut Produce) {
+    batch.producer = Some((7, 0, 0));
+}
+
+fn pipeline() -> Run {
+    let topics =
+        |it: &mut Expectations| (it.input, it.output) = (Some("in".into()), Some("out".into()));
+    Run::new().expecting(topics).log("in", &[1, 2, 3])
+}
+
+#[test]
+fn a_retry_that_is_stored_twice_is_a_duplicate() {
+    let run = || Run::new().send(&[1, 2], None).send(&[1, 2], Some(2)).log("out", &[1, 2, 1, 2]);
+    run().finds(Duplicated, 2, Some(NoIdempotence));
+    run().expecting(|it| it.allow = vec![Duplicated]).passes();
+    let run = Run::new().send_with(&[1], None, idempotent).send_with(&[1], Some(1), idempotent);
+    run.log("out", &[1, 1]).finds(Duplicated, 1, None);
+}
+
+#[test]
+fn equal_records_and_deduplicated_retries_are_legal() {
+    Run::new().send(&[1, 1], Some(0)).send(&[1], Some(2)).log("out", &[1; 3]).passes();
+    let in_flight = |it: &mut Produce| it.sent_us = 2 * SECOND;
+    let run = Run::new().send(&[1], Some(0)).send_with(&[1], None, in_flight);
+    run.send_with(&[1], None, in_flight).log("out", &[1; 3]).passes();
+    for first in [None, Some(0)] {
+        let run = Run::new().send_with(&[1], first, idempotent);
+        run.send_with(&[1], Some(0), idempotent).log("out", &[1]).passes();
+    }
+}
+
+#[test]
+fn a_loss_is_blamed_on_acks_only_if_they_were_weak() {
+    for (acks, offset, cause) in
+        [(1, Some(0), Some(WeakAcks)), (0, None, Some(WeakAcks)), (-1, Some(0), None)]
+    {
+        let run = Run::new().send_with(&[1, 2], offset, |it| it.acks = acks);
+        run.send(&[3], Some(0)).log("out", &[3]).finds(Lost, 2, cause);
+    }
+    Run::new().send(&[1], Some(0)).send(&[1], Some(0)).log("out", &[1]).finds(Lost, 1, None);
+}
+
+#[test]
+fn retention_and_compaction_lose_nothing() {
+    let without_first = |start, compacted| {
+        Run::new().send(&[1, 2], Some(0)).log_with("out", &[1, 2], |log| {
+            (log.start, log.compacted) = (start, compacted);
+            log.records.remove(0);
+        })
+    };
+    without_first(1, false).passes();
+    without_first(0, true).passes();
+    without_first(0, false).finds(Lost, 1, None);
+}
+
+#[test]
+fn an_aborted_record_must_be_neither_committed_nor_consumed() {
+    let run = |committed| {
+        Run::new()
+            .send_with(&[1], Some(0), idempotent)
+            .then(Event::EndTransaction { producer_id: 7, producer_epoch: 0, committed })
+            .log_with("out", &[1], |log| log.records[0].state = State::Aborted)
+    };
+    run(false).passes();
+    run(true).finds(Lost, 1, None);
+    run(false).fetch("out", 0, 1).finds(AbortedRead, 1, Some(ReadUncommitted));
+}
+
+#[test]
+fn a_retry_behind_a_later_record_is_reordered() {
+    let run = Run::new().send(&[1], None).send(&[2], Some(0)).send(&[1], Some(1));
+    run.log("out", &[2, 1]).finds(Reordered, 1, Some(NoIdempotence));
+}
+
+#[test]
+fn a_wait_is_blamed_on_the_timeout_only_if_another_broker_was_the_leader() {
+    for (broker, cause) in [(2, Some(LongRequestTimeout)), (0, None)] {
+        Run::new()
+            .expecting(|it| it.write_gap_ms = Some(2000))
+            .then(Event::Leader { partition: partition("out"), broker })
+            .send_with(&[1], None, |it| it.sent_us = SECOND)
+            .send(&[1], Some(0))
+            .log("out", &[1])
+            .finds(SlowWrite, 1, cause);
+    }
+}
+
+#[test]
+fn limits_apply_to_reads_and_to_the_percentile() {
+    let run = || {
+        Run::new()
+            .send_with(&[1], Some(0), |it| it.sent_us = SECOND)
+            .fetch("out", 0, 1)
+            .log("out", &[1])
+    };
+    run().expecting(|it| (it.read_gap_ms, it.write_p99_ms) = (Some(1000), Some(1000))).passes();
+    run().expecting(|it| it.read_gap_ms = Some(999)).finds(SlowRead, 1, None);
+    run().expecting(|it| it.write_p99_ms = Some(999)).finds(HighLatency, 1, None);
+}
+
+#[test]
+fn a_skip_is_blamed_on_the_reset_only_if_it_ends_at_the_latest_offset() {
+    for (offset, cause) in [(2, Some(ResetToLatest)), (3, None)] {
+        let run = pipeline().then(Event::LatestOffset { partition: partition("in"), offset });
+        run.fetch("in", 2, 3).send(&[3], Some(0)).log("out", &[3]).finds(Skipped, 2, cause);
+    }
+}
+
+#[test]
+fn committed_input_needs_its_output() {
+    let run = |output| {
+        pipeline().fetch("in", 0, 3).commit(3, false).send(output, Some(0)).log("out", output)
+    };
+    run(&[1, 2, 3]).passes();
+    run(&[1, 3]).finds(Unprocessed, 1, Some(CommitBeforeProcessing));
+    run(&[7, 8, 9]).finds(Unprocessed, 3, None);
+    let exited = run(&[1]).then(Event::Incomplete { reason: "the application exited".into() });
+    assert_eq!(exited.verdict().judgement(), Judgement::Unknown);
+}
+
+#[test]
+fn duplicate_output_is_explained_by_how_offsets_are_committed() {
+    let cases = [
+        (false, false, Some(NoTransaction)),
+        (true, false, Some(OffsetsOutsideTransaction)),
+        (true, true, None),
+    ];
+    for (output, offsets, cause) in cases {
+        let run = pipeline().fetch("in", 0, 2).fetch("in", 1, 3).commit(3, offsets);
+        let run = run.send_with(&[1, 2, 2, 3], Some(0), |it| it.transactional = output);
+        run.log("out", &[1, 2, 2, 3]).finds(Reprocessed, 1, cause);
+    }
+}
+
+#[test]
+fn missing_evidence_is_never_a_pass() {
+    let sent = || Run::new().send(&[1], Some(0));
+    for (verdict, reason) in [
+        (Run::new().verdict(), "the application produced and consumed no record"),
+        (sent().verdict(), "out-0 was not read back"),
+        (sent().log("out", &[1, 2]).verdict(), "records in the topic out bypassed the proxy"),
+        (check(&sent().log("out", &[1]).0), "the history is truncated"),
+    ] {
+        assert_eq!(
+            (verdict.judgement(), verdict.reasons()),
+            (Judgement::Unknown, vec![reason.into()])
+        );
+    }
+}

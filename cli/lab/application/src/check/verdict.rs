@@ -1,0 +1,176 @@
+//! The result of checking a history.
+
+use std::fmt;
+
+use client::words::plural;
+use history::Judgement;
+use serde::{Deserialize, Serialize};
+
+use crate::event::FindingKind;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// With `acks=0`, a record counts as acknowledged once it is sent.
+    pub acknowledged: u64,
+    /// Records that were sent but never acknowledged.
+    pub unacknowledged: u64,
+    /// Records that reached the application at least once.
+    pub consumed: u64,
+    /// From the creation of a record to its acknowledgement.
+    pub write_latency: Option<Latency>,
+    /// The longest time from the acknowledgement of a record until the application received it.
+    pub read_gap_ms: Option<f64>,
+    pub findings: Vec<Finding>,
+    /// Why the evidence is incomplete.
+    pub incomplete: Vec<String>,
+}
+
+/// All anomalies of one kind with one cause.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Finding {
+    pub kind: FindingKind,
+    pub count: u64,
+    pub cause: Option<Cause>,
+    pub example: String,
+    /// The experiment accepts this kind.
+    pub allowed: bool,
+}
+
+/// The mistake in the client that explains a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    NoIdempotence,
+    WeakAcks,
+    CommitBeforeProcessing,
+    ResetToLatest,
+    LongRequestTimeout,
+    OffsetsOutsideTransaction,
+    NoTransaction,
+    ReadUncommitted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Latency {
+    pub p50_ms: f64,
+    pub p99_ms: f64,
+    pub max_ms: f64,
+}
+
+impl Verdict {
+    pub fn judgement(&self) -> Judgement {
+        match (self.findings.iter().any(|it| !it.allowed), self.incomplete.is_empty()) {
+            (true, _) => Judgement::Fail,
+            (false, false) => Judgement::Unknown,
+            (false, true) => Judgement::Pass,
+        }
+    }
+
+    /// Why the history does not pass.
+    pub fn reasons(&self) -> Vec<String> {
+        let failures = self.findings.iter().filter(|it| !it.allowed).map(Finding::to_string);
+        failures.chain(self.incomplete.iter().cloned()).collect()
+    }
+
+    pub(super) fn add(
+        &mut self,
+        kind: FindingKind,
+        cause: Option<Cause>,
+        example: impl FnOnce() -> String,
+    ) {
+        match self.findings.iter_mut().find(|it| it.kind == kind && it.cause == cause) {
+            Some(finding) => finding.count += 1,
+            None => self.findings.push(Finding {
+                kind,
+                count: 1,
+                cause,
+                example: example(),
+                allowed: false,
+            }),
+        }
+    }
+}
+
+impl Finding {
+    /// For example, `3 records duplicated`.
+    pub fn summary(&self) -> String {
+        let (noun, what) = match self.kind {
+            FindingKind::Lost => ("acknowledged record", "lost"),
+            FindingKind::Unprocessed => ("input record", "without output"),
+            FindingKind::Skipped => ("record", "skipped"),
+            FindingKind::Duplicated => ("record", "duplicated"),
+            FindingKind::Reprocessed => ("input record", "with duplicate output"),
+            FindingKind::Reordered => ("record", "reordered"),
+            FindingKind::AbortedRead => ("aborted record", "consumed"),
+            FindingKind::SlowWrite => ("record", "acknowledged too late"),
+            FindingKind::SlowRead => ("record", "consumed too late"),
+            FindingKind::HighLatency => return "write latency above the limit".into(),
+        };
+        format!("{} {what}", plural(self.count, noun))
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.cause {
+            Some(cause) => {
+                write!(f, "{}: {}; {}", self.summary(), cause.observation(), cause.remedy())
+            }
+            None => write!(f, "{} ({})", self.summary(), self.example),
+        }
+    }
+}
+
+impl Cause {
+    pub fn observation(self) -> &'static str {
+        match self {
+            Self::NoIdempotence => "the producer retried without idempotence",
+            Self::WeakAcks => "the producer did not wait for the followers",
+            Self::CommitBeforeProcessing => {
+                "the offsets were committed before the output was written"
+            }
+            Self::ResetToLatest => "the consumer jumped to the end of the partition",
+            Self::LongRequestTimeout => {
+                "the producer kept waiting for a broker that was no longer the leader"
+            }
+            Self::OffsetsOutsideTransaction => {
+                "the offsets are not committed in the output's transaction"
+            }
+            Self::NoTransaction => "the input was redelivered, and the output is not transactional",
+            Self::ReadUncommitted => "the consumer reads uncommitted records",
+        }
+    }
+
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::NoIdempotence => "set enable.idempotence=true",
+            Self::WeakAcks => "set acks=all",
+            Self::CommitBeforeProcessing => {
+                "set enable.auto.commit=false, and commit after processing"
+            }
+            Self::ResetToLatest => "set auto.offset.reset=earliest",
+            Self::LongRequestTimeout => {
+                "lower request.timeout.ms (socket.timeout.ms in librdkafka)"
+            }
+            Self::OffsetsOutsideTransaction => {
+                "set enable.auto.commit=false, and call sendOffsetsToTransaction"
+            }
+            Self::NoTransaction => {
+                "set transactional.id, or add \"reprocessed\" to application.allow"
+            }
+            Self::ReadUncommitted => "set isolation.level=read_committed",
+        }
+    }
+}
+
+impl Latency {
+    /// Nearest-rank percentiles. `None` without samples.
+    pub fn of(mut samples_us: Vec<u64>) -> Option<Self> {
+        samples_us.sort_unstable();
+        let percentile = |percent: usize| {
+            let index = (samples_us.len() * percent).div_ceil(100).checked_sub(1)?;
+            Some(samples_us[index] as f64 / 1000.0)
+        };
+        Some(Self { p50_ms: percentile(50)?, p99_ms: percentile(99)?, max_ms: percentile(100)? })
+    }
+}

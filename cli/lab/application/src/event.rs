@@ -1,0 +1,189 @@
+//! The events of an application's history. `docs/lab/histories.md` documents their JSON form.
+
+use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use records::Record;
+use serde::{Deserialize, Serialize};
+
+/// What was observed of one run of an application.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct History {
+    pub expectations: Expectations,
+    /// In chronological order.
+    pub entries: Vec<Entry>,
+}
+
+/// What the checker needs to know about the experiment.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Expectations {
+    /// The wall clock time at which `at_us` is 0.
+    pub start_unix_ms: i64,
+    /// The topic to which the lab produces.
+    pub input: Option<String>,
+    /// The topic that must get one record for each input record, with the same key.
+    pub output: Option<String>,
+    /// Findings that do not fail the run.
+    pub allow: Vec<FindingKind>,
+    pub write_gap_ms: Option<u32>,
+    pub read_gap_ms: Option<u32>,
+    pub write_p99_ms: Option<u32>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Entry {
+    pub at_us: u64,
+    #[serde(flatten)]
+    pub event: Event,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FindingKind {
+    Lost,
+    Unprocessed,
+    Skipped,
+    Duplicated,
+    Reprocessed,
+    Reordered,
+    AbortedRead,
+    SlowWrite,
+    SlowRead,
+    HighLatency,
+}
+
+/// A topic and a partition index.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Partition(pub String, pub i32);
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.0, self.1)
+    }
+}
+
+/// A hash of a record's content. It has 53 bits, so that every JSON parser reads it exactly.
+pub type Digest = u64;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum Event {
+    /// The first request of a connection.
+    Connect { connection: u64, client_id: String },
+    /// The outcome of a batch became known.
+    Produce(Produce),
+    /// The application received the offsets `from..to`.
+    Fetch { partition: Partition, from: i64, to: i64, read_committed: bool },
+    /// The application looked up the end of a partition.
+    LatestOffset { partition: Partition, offset: i64 },
+    /// An offset commit that the coordinator did not reject.
+    Commit { group: String, partition: Partition, offset: i64, transactional: bool },
+    /// `committed` is true if the coordinator acknowledged a commit.
+    EndTransaction { producer_id: i64, producer_epoch: i16, committed: bool },
+    /// The lab produced an input record.
+    Input { partition: Partition, offset: i64 },
+    /// The lab saw a new leader epoch.
+    Leader { partition: Partition, broker: i32 },
+    /// A fault began or ended.
+    Fault { what: String },
+    /// The lab killed or stopped the application.
+    Stop,
+    /// A whole partition, read after the application had stopped.
+    Log(Log),
+    /// A reason why the evidence is incomplete.
+    Incomplete { reason: String },
+    /// The last event of a history.
+    End,
+}
+
+/// One attempt to produce a batch.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Produce {
+    pub connection: u64,
+    pub broker: i32,
+    pub sent_us: u64,
+    pub partition: Partition,
+    pub acks: i16,
+    /// The producer ID, epoch and base sequence of an idempotent producer.
+    pub producer: Option<(i64, i16, i32)>,
+    pub transactional: bool,
+    /// The digest and timestamp of each record.
+    pub records: Vec<(Digest, i64)>,
+    /// `None` if the application received no response.
+    pub error_code: Option<i16>,
+    /// The base offset, if the batch was acknowledged.
+    pub offset: Option<i64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Log {
+    pub partition: Partition,
+    pub start: i64,
+    pub end: i64,
+    pub compacted: bool,
+    /// In offset order, without transaction markers.
+    pub records: Vec<Stored>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Stored {
+    pub offset: i64,
+    pub digest: Digest,
+    pub key: Digest,
+    pub state: State,
+}
+
+/// A record outside a transaction counts as committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    Committed,
+    Aborted,
+    Open,
+}
+
+impl Log {
+    pub(crate) fn at(&self, offset: i64) -> Option<&Stored> {
+        let index = self.records.binary_search_by_key(&offset, |it| it.offset);
+        Some(&self.records[index.ok()?])
+    }
+
+    pub(crate) fn committed(&self) -> impl Iterator<Item = &Stored> {
+        self.records.iter().filter(|it| it.state == State::Committed)
+    }
+}
+
+impl Event {
+    /// The memory that the event takes in a history.
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_of::<Entry>()
+            + match self {
+                Self::Produce(it) => it.partition.0.len() + size_of_val(&*it.records),
+                Self::Log(it) => it.partition.0.len() + size_of_val(&*it.records),
+                Self::Commit { group, partition, .. } => group.len() + partition.0.len(),
+                Self::Fetch { partition, .. }
+                | Self::LatestOffset { partition, .. }
+                | Self::Input { partition, .. }
+                | Self::Leader { partition, .. } => partition.0.len(),
+                Self::Connect { client_id: text, .. }
+                | Self::Fault { what: text }
+                | Self::Incomplete { reason: text } => text.len(),
+                Self::EndTransaction { .. } | Self::Stop | Self::End => 0,
+            }
+    }
+}
+
+/// Leaves out the timestamp, which a broker may replace.
+pub(crate) fn record_digest(record: &Record) -> Digest {
+    digest((&record.key, &record.value, &record.headers))
+}
+
+pub(crate) fn digest(content: impl Hash) -> Digest {
+    let mut hasher = DefaultHasher::new();
+    content.hash(&mut hasher);
+    hasher.finish() >> 11
+}
+
+/// The largest request, response or uncompressed batch, like `socket.request.max.bytes`.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 100 << 20;

@@ -1,0 +1,96 @@
+//! A command that runs in its own process group, so that signals also reach its children.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// Output beyond this is discarded.
+const OUTPUT_BYTES_MAX: u64 = 16 << 20;
+
+/// Dropping it kills the process group.
+#[derive(Debug)]
+pub struct Process {
+    child: Child,
+    group: Option<Pid>,
+    /// Closed once no process has the output open.
+    output: watch::Receiver<()>,
+}
+
+impl Process {
+    /// Starts `command`, and appends its output to the file `log`.
+    pub fn spawn(mut command: Command, log: &Path) -> io::Result<Self> {
+        let mut log = File::options().create(true).append(true).open(log)?;
+        let (mut reader, writer) = io::pipe()?;
+        command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).process_group(0);
+        let child = command.spawn()?;
+        let group = child.id().and_then(|id| Pid::from_raw(id as i32));
+        let (copying, output) = watch::channel(());
+        std::thread::spawn(move || {
+            // The application must not block on its output, even if the log cannot be written.
+            let _ = io::copy(&mut reader.by_ref().take(OUTPUT_BYTES_MAX), &mut log);
+            let _ = io::copy(&mut reader, &mut io::sink());
+            drop(copying);
+        });
+        Ok(Self { child, group, output })
+    }
+
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().ok().flatten()
+    }
+
+    pub fn set_paused(&self, paused: bool) {
+        self.signal(if paused { Signal::STOP } else { Signal::CONT });
+    }
+
+    /// Sends SIGTERM, and SIGKILL after `grace`.
+    pub async fn stop(self, grace: Duration) {
+        self.signal(Signal::TERM);
+        self.set_paused(false);
+        self.wait(grace).await;
+    }
+
+    /// Waits for the command and its children to exit, and kills them after `limit`.
+    pub async fn wait(mut self, limit: Duration) -> Option<ExitStatus> {
+        let _ =
+            timeout(limit, async { tokio::join!(self.child.wait(), self.output.changed()) }).await;
+        self.exit_status()
+    }
+
+    fn signal(&self, signal: Signal) {
+        // Fails only if every process of the group has exited.
+        let _ = self.group.map(|group| kill_process_group(group, signal));
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn stopping_a_script_stops_its_children_and_keeps_their_output() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let mut command = Command::new("sh");
+        let child = "trap 'echo stopped; exit' TERM; echo started; while :; do sleep 0.1; done";
+        command.args(["-c", &format!("({child}) & wait")]);
+        let process = Process::spawn(command, log.path()).unwrap();
+        let output = || std::fs::read_to_string(log.path()).unwrap();
+        while output().is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        process.stop(Duration::from_secs(60)).await;
+        assert!(output().ends_with("stopped\n"), "{}", output());
+    }
+}

@@ -1,0 +1,219 @@
+//! A proxy with one port per broker. It replaces the brokers' addresses in responses with its own,
+//! so a client that bootstraps from it sends everything through it.
+
+mod session;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cluster::Network;
+use kafka::ApiKey;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::ReadHalf;
+use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use uuid::Uuid;
+
+use crate::Recording;
+use crate::event::MESSAGE_BYTES_MAX;
+use session::{Session, SessionError};
+
+const CONNECTIONS_MAX: usize = 1000;
+const READ_BYTES: usize = 16 << 10;
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
+
+/// Its connections end when it is dropped.
+#[derive(Debug)]
+pub struct Proxy {
+    shared: Arc<Shared>,
+    network: Network<i32>,
+    listeners: JoinSet<()>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    recording: Recording,
+    /// The proxy's port for each broker.
+    ports: BTreeMap<i32, u16>,
+    topic_names: Mutex<BTreeMap<Uuid, String>>,
+    /// For each entry, the next successful response of that API is lost.
+    to_lose: watch::Sender<Vec<ApiKey>>,
+    last_connection: AtomicU64,
+    open_connections: Semaphore,
+}
+
+impl Proxy {
+    /// The application's end of a link. The other end is a broker ID.
+    pub const APPLICATION: i32 = -1;
+
+    /// Starts a proxy for brokers with these IDs and addresses. The first one gets `first_port`, if it is not 0.
+    pub async fn start(
+        brokers: &BTreeMap<i32, String>,
+        mut first_port: u16,
+        recording: Recording,
+    ) -> io::Result<Self> {
+        let (network, mut ports, mut routes) = (Network::default(), BTreeMap::new(), Vec::new());
+        for (broker, address) in brokers {
+            let port = std::mem::take(&mut first_port);
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
+            ports.insert(*broker, listener.local_addr()?.port());
+            let address = lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6);
+            let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
+            routes.push((
+                listener,
+                *broker,
+                network.open(&Self::APPLICATION, broker, address).await?,
+            ));
+        }
+        let shared = Arc::new(Shared {
+            recording,
+            ports,
+            topic_names: Mutex::default(),
+            to_lose: watch::Sender::default(),
+            last_connection: AtomicU64::new(0),
+            open_connections: Semaphore::new(CONNECTIONS_MAX),
+        });
+        let listeners = routes
+            .into_iter()
+            .map(|(listener, broker, link)| accept(listener, broker, link, shared.clone()));
+        Ok(Self { listeners: listeners.collect(), shared, network })
+    }
+
+    /// The application's `bootstrap.servers`.
+    pub fn bootstrap(&self) -> String {
+        Vec::from_iter(self.shared.ports.values().map(|port| format!("127.0.0.1:{port}"))).join(",")
+    }
+
+    /// The links between the application and the brokers.
+    pub fn network(&self) -> &Network<i32> {
+        &self.network
+    }
+
+    /// Closes a connection in place of the next successful response of `api`. Returns false if there was none within
+    /// `limit`.
+    pub fn lose_response(
+        &self,
+        api: ApiKey,
+        limit: Duration,
+    ) -> impl Future<Output = bool> + use<> {
+        let (shared, mut to_lose) = (self.shared.clone(), self.shared.to_lose.subscribe());
+        shared.to_lose.send_modify(|apis| apis.push(api));
+        async move {
+            let _ =
+                tokio::time::timeout(limit, to_lose.wait_for(|apis| !apis.contains(&api))).await;
+            !shared.take_loss(api)
+        }
+    }
+
+    /// Closes all connections, and waits until their requests are in the history.
+    pub async fn close(mut self) {
+        self.listeners.shutdown().await;
+        let _ = self.shared.open_connections.acquire_many(CONNECTIONS_MAX as u32).await;
+    }
+}
+
+impl Shared {
+    /// Whether a response of `api` is to be lost. It is true once for each fault.
+    fn take_loss(&self, api: ApiKey) -> bool {
+        self.to_lose.send_if_modified(|apis| {
+            apis.iter().position(|it| *it == api).map(|index| apis.remove(index)).is_some()
+        })
+    }
+}
+
+async fn accept(listener: TcpListener, broker: i32, link: u16, shared: Arc<Shared>) {
+    let mut connections = JoinSet::new();
+    loop {
+        while connections.try_join_next().is_some() {}
+        let Ok((client, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        let shared = shared.clone();
+        connections.spawn(async move {
+            match serve(client, broker, link, &shared).await {
+                Ok(()) | Err(SessionError::Io(_) | SessionError::ResponseLost) => {}
+                Err(error) => shared
+                    .recording
+                    .mark_incomplete(format!("the proxy closed a connection: {error}")),
+            }
+        });
+    }
+}
+
+async fn serve(
+    mut client: TcpStream,
+    broker: i32,
+    link: u16,
+    shared: &Shared,
+) -> Result<(), SessionError> {
+    let permit = shared.open_connections.try_acquire();
+    let _permit = permit.map_err(|_| SessionError::TooMany("connections", CONNECTIONS_MAX))?;
+    let mut upstream = TcpStream::connect((Ipv4Addr::LOCALHOST, link)).await?;
+    client.set_nodelay(true)?;
+    upstream.set_nodelay(true)?;
+    let connection = shared.last_connection.fetch_add(1, Ordering::Relaxed) + 1;
+    let session = Mutex::new(Session::new(shared, connection, broker));
+    let ((from_client, mut to_client), (from_broker, mut to_broker)) =
+        (client.split(), upstream.split());
+    let requests = async {
+        let mut frames = Frames { from: from_client, buffer: BytesMut::new() };
+        while let Some(frame) = frames.next().await? {
+            lock(&session).request(&frame)?;
+            to_broker.write_all(&frame).await?;
+        }
+        Ok(())
+    };
+    let responses = async {
+        let mut frames = Frames { from: from_broker, buffer: BytesMut::new() };
+        while let Some(frame) = frames.next().await? {
+            let frame = lock(&session).response(frame)?;
+            to_client.write_all(&frame).await?;
+        }
+        Ok(())
+    };
+    // A response must not count as received once the client has closed the connection.
+    tokio::select! {
+        biased;
+        ended = requests => ended,
+        ended = responses => ended,
+    }
+}
+
+/// Splits a stream into frames, which keep their size prefix.
+struct Frames<'a> {
+    from: ReadHalf<'a>,
+    buffer: BytesMut,
+}
+
+impl Frames<'_> {
+    async fn next(&mut self) -> Result<Option<Bytes>, SessionError> {
+        loop {
+            if let Some(prefix) = self.buffer.first_chunk() {
+                let size = u32::from_be_bytes(*prefix) as usize + prefix.len();
+                if size > MESSAGE_BYTES_MAX {
+                    return Err(SessionError::NotPlaintext);
+                }
+                if self.buffer.len() >= size {
+                    return Ok(Some(self.buffer.split_to(size).freeze()));
+                }
+            }
+            self.buffer.reserve(READ_BYTES);
+            if self.from.read_buf(&mut self.buffer).await? == 0 {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

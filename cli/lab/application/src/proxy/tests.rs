@@ -1,0 +1,104 @@
+//! The proxy between a scripted client and a scripted broker.
+
+use kafka::messages::produce::{
+    NodeEndpoint, PartitionProduceData, PartitionProduceResponse, TopicProduceData,
+    TopicProduceResponse,
+};
+use kafka::messages::{ProduceRequest, ProduceResponse};
+
+use super::*;
+use crate::event::{Event, Expectations};
+
+const VERSION: i16 = 10;
+
+/// A client and a scripted broker, with the proxy between them.
+struct Wired {
+    proxy: Proxy,
+    client: TcpStream,
+    broker: TcpStream,
+}
+
+async fn read_frame(stream: &mut TcpStream) -> Option<Bytes> {
+    Frames { from: stream.split().0, buffer: BytesMut::new() }.next().await.ok().flatten()
+}
+
+impl Wired {
+    async fn new() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let brokers = BTreeMap::from([(1, listener.local_addr().unwrap().to_string())]);
+        let proxy = Proxy::start(&brokers, 0, Recording::start()).await.unwrap();
+        let client = TcpStream::connect(proxy.bootstrap()).await.unwrap();
+        Self { proxy, client, broker: listener.accept().await.unwrap().0 }
+    }
+
+    async fn produce(&mut self, error_code: i16) -> Option<ProduceResponse> {
+        let mut batch = records::BatchBuilder::new(0);
+        batch.push_next(5, None, Some(b"value"));
+        let partition_data =
+            vec![PartitionProduceData { index: 0, records: Some(batch.build().unwrap().into()) }];
+        let topic_data =
+            vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+        let request = ProduceRequest { acks: -1, topic_data, ..Default::default() };
+        let frame = kafka::encode_request(1, None, &request, VERSION).unwrap().to_bytes();
+        self.client.write_all(&frame).await.unwrap();
+        assert_eq!(read_frame(&mut self.broker).await, Some(frame));
+
+        let partition_responses =
+            vec![PartitionProduceResponse { error_code, base_offset: 9, ..Default::default() }];
+        let response = ProduceResponse {
+            responses: vec![TopicProduceResponse {
+                name: "t".into(),
+                partition_responses,
+                ..Default::default()
+            }],
+            node_endpoints: vec![NodeEndpoint {
+                node_id: 1,
+                host: "broker".into(),
+                port: 1,
+                rack: None,
+            }],
+            ..Default::default()
+        };
+        let frame = kafka::encode_response(1, &response, VERSION).unwrap().to_bytes();
+        self.broker.write_all(&frame).await.unwrap();
+        let frame = read_frame(&mut self.client).await?;
+        Some(kafka::decode_response::<ProduceRequest>(frame.slice(4..), 1, VERSION).unwrap())
+    }
+
+    async fn events(self) -> Vec<Event> {
+        let recording = self.proxy.shared.recording.clone();
+        self.proxy.close().await;
+        recording.finish(Expectations::default()).entries.into_iter().map(|it| it.event).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_new_leader_in_a_response_has_the_address_of_the_proxy() {
+    let mut wired = Wired::new().await;
+    let NodeEndpoint { host, port, .. } = wired.produce(6).await.unwrap().node_endpoints.remove(0);
+    assert_eq!(format!("{host}:{port}"), wired.proxy.bootstrap());
+}
+
+#[tokio::test]
+async fn only_a_successful_response_is_lost_and_it_is_no_acknowledgement() {
+    let mut wired = Wired::new().await;
+    assert!(!wired.proxy.lose_response(ApiKey::Produce, Duration::ZERO).await);
+    assert!(wired.produce(0).await.is_some());
+    wired.proxy.shared.to_lose.send_replace(vec![ApiKey::Produce]);
+    assert!(wired.produce(6).await.is_some());
+    assert!(wired.produce(0).await.is_none());
+    let outcomes = wired.events().await.into_iter().filter_map(|event| match event {
+        Event::Produce(batch) => Some((batch.error_code, batch.offset)),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(outcomes), [(Some(0), Some(9)), (Some(6), None), (None, None)]);
+}
+
+#[tokio::test]
+async fn a_tls_client_is_told_what_to_change() {
+    let mut wired = Wired::new().await;
+    wired.client.write_all(&[0x16, 3, 1, 2, 0]).await.unwrap();
+    assert_eq!(read_frame(&mut wired.client).await, None);
+    let events = wired.events().await;
+    assert!(matches!(&events[0], Event::Incomplete { reason } if reason.contains("PLAINTEXT")));
+}

@@ -1,0 +1,170 @@
+//! Reads every topic directly from the brokers, after the application has stopped.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use client::{Bootstrap, Client, EARLIEST, LATEST, Resource};
+use kafka::ErrorCode;
+use kafka::messages::fetch::{FetchPartition, FetchTopic};
+use kafka::messages::{FetchRequest, ListGroupsRequest};
+use records::{BatchError, ControlRecord, RecordIter};
+use uuid::Uuid;
+
+use crate::Recording;
+use crate::event::{
+    Event, Log, MESSAGE_BYTES_MAX, Partition, State, Stored, digest, record_digest,
+};
+use crate::recording::HISTORY_BYTES_MAX;
+
+/// How long to retry while leaders move.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+const FETCH_BYTES: i32 = 4 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ReadBackError {
+    #[error("{0:#}")]
+    Request(Box<dyn std::error::Error + Send + Sync>),
+    #[error("{0}: {1}")]
+    Partition(Partition, ErrorCode),
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error("the topics have more records than a history can hold")]
+    TooLarge,
+}
+
+fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ReadBackError {
+    ReadBackError::Request(error.into())
+}
+
+/// Records the log of every partition, and any group that the proxy has not seen.
+pub async fn read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), ReadBackError> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    loop {
+        match read_all(bootstrap, recording).await {
+            Err(ReadBackError::Request(_) | ReadBackError::Partition(..))
+                if Instant::now() < deadline =>
+            {
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), ReadBackError> {
+    let mut client = Client::connect(bootstrap).await.map_err(failed)?;
+    let mut metadata = client.metadata(None).await.map_err(failed)?;
+    metadata.topics.retain(|topic| !topic.is_internal);
+    for broker in &metadata.brokers {
+        let listed = client.call_broker(broker.node_id, &ListGroupsRequest::default()).await;
+        for group in listed.map_err(failed)?.groups.iter().map(|it| &*it.group_id) {
+            if !recording.progress(|it| it.groups.contains(group)) {
+                recording.mark_incomplete(format!("the group {group:?} bypassed the proxy"));
+            }
+        }
+    }
+    let starts = client.offsets(&metadata, EARLIEST).await.map_err(failed)?;
+    let ends = client.offsets(&metadata, LATEST).await.map_err(failed)?;
+    let (mut logs, mut room) = (Vec::new(), HISTORY_BYTES_MAX / size_of::<Stored>());
+    for topic in &metadata.topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let configs = client.describe_configs(&Resource::topic(name)).await.map_err(failed)?;
+        let policy = configs.iter().find(|it| &*it.name == "cleanup.policy");
+        let compacted =
+            policy.and_then(|it| it.value.as_ref()).is_some_and(|it| it.contains("compact"));
+        for found in &topic.partitions {
+            let partition = Partition(name.to_owned(), found.partition_index);
+            let [start, end] = [&starts, &ends].map(|offsets| {
+                let offset = offsets.get(&(name.to_owned(), found.partition_index)).copied();
+                let offset = offset.unwrap_or(Err(ErrorCode::LeaderNotAvailable));
+                offset.map_err(|error| ReadBackError::Partition(partition.clone(), error))
+            });
+            let log = Log { partition, start: start?, end: end?, compacted, records: Vec::new() };
+            room =
+                room.checked_sub((log.end - log.start) as usize).ok_or(ReadBackError::TooLarge)?;
+            let mut reader = Reader { position: log.start, log, open: BTreeMap::new() };
+            while reader.position < reader.log.end {
+                reader.fetch(&mut client, found.leader_id, topic.topic_id).await?;
+            }
+            logs.push(reader.log);
+        }
+    }
+    logs.into_iter().for_each(|log| recording.record(Event::Log(log)));
+    Ok(())
+}
+
+/// Reads uncommitted, so that an open transaction does not hide later records.
+struct Reader {
+    log: Log,
+    position: i64,
+    /// The indexes of the records in each producer's open transaction.
+    open: BTreeMap<i64, Vec<usize>>,
+}
+
+impl Reader {
+    async fn fetch(
+        &mut self,
+        client: &mut Client,
+        leader: i32,
+        topic_id: Uuid,
+    ) -> Result<(), ReadBackError> {
+        let (Partition(topic, index), fetch_offset) = (&self.log.partition, self.position);
+        let wanted = FetchPartition {
+            partition: *index,
+            fetch_offset,
+            partition_max_bytes: FETCH_BYTES,
+            ..Default::default()
+        };
+        let topics =
+            vec![FetchTopic { topic: topic.as_str().into(), topic_id, partitions: vec![wanted] }];
+        let request = FetchRequest { topics, ..Default::default() };
+        let response = client.call_broker(leader, &request).await.map_err(failed)?;
+        let mut error = ErrorCode::OffsetNotAvailable;
+        for data in response.responses.iter().flat_map(|it| &it.partitions) {
+            match (data.error_code, &data.records) {
+                (0, Some(records)) => self.append(&records.to_bytes())?,
+                (code, _) => error = code.into(),
+            }
+        }
+        match self.position > fetch_offset {
+            true => Ok(()),
+            false => Err(ReadBackError::Partition(self.log.partition.clone(), error)),
+        }
+    }
+
+    fn append(&mut self, bytes: &Bytes) -> Result<(), BatchError> {
+        // A response may end with a partial batch.
+        for (range, header) in records::batches(bytes).map_while(Result::ok) {
+            let batch = bytes.slice(range);
+            self.position = header.next_offset();
+            if header.is_control() {
+                let state = match ControlRecord::of_batch(&batch) {
+                    Some(ControlRecord::Commit { .. }) => State::Committed,
+                    Some(ControlRecord::Abort { .. }) => State::Aborted,
+                    _ => continue,
+                };
+                for index in self.open.remove(&header.producer_id).unwrap_or_default() {
+                    self.log.records[index].state = state;
+                }
+                continue;
+            }
+            for record in RecordIter::new(&batch, MESSAGE_BYTES_MAX)? {
+                let (record, mut state) = (record?, State::Committed);
+                if header.is_transactional() {
+                    state = State::Open;
+                    self.open.entry(header.producer_id).or_default().push(self.log.records.len());
+                }
+                let (offset, key) = (record.offset, digest(&record.key));
+                self.log.records.push(Stored {
+                    offset,
+                    digest: record_digest(&record),
+                    key,
+                    state,
+                });
+            }
+        }
+        Ok(())
+    }
+}

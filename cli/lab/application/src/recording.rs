@@ -1,0 +1,174 @@
+//! A history that is being recorded, with a bound on its size.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use crate::event::{Entry, Event, Expectations, History, Partition};
+
+pub(crate) const HISTORY_BYTES_MAX: usize = 256 << 20;
+const REASONS_MAX: usize = 10;
+
+/// A handle that many tasks record to.
+#[derive(Clone, Debug)]
+pub struct Recording {
+    start: Instant,
+    start_unix_ms: i64,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    entries: Vec<Entry>,
+    size_bytes: usize,
+    incomplete: BTreeSet<String>,
+    progress: Progress,
+}
+
+/// What the application has done so far.
+#[derive(Debug, Default)]
+pub struct Progress {
+    pub has_connected: bool,
+    /// The first topic that it produced to or consumed from.
+    pub topic: Option<String>,
+    pub groups: BTreeSet<String>,
+    pub transactional_id: Option<String>,
+    pub last_acknowledged_us: Option<u64>,
+    pub last_fetched_us: Option<u64>,
+    /// When each Produce request in flight was sent, by connection and correlation ID.
+    pub(crate) in_flight: BTreeMap<(u64, i32), u64>,
+    /// Partitions whose last batch was not acknowledged.
+    retrying: BTreeSet<Partition>,
+    positions: BTreeMap<Partition, Position>,
+}
+
+#[derive(Debug, Default)]
+struct Position {
+    input: i64,
+    fetched: i64,
+    committed: Option<i64>,
+}
+
+impl Progress {
+    /// Whether the application has received all input, and committed it if it commits offsets.
+    pub fn has_consumed_input(&self) -> bool {
+        let commits = self.positions.values().any(|it| it.input > 0 && it.committed.is_some());
+        let position = |it: &Position| if commits { it.committed.unwrap_or(0) } else { it.fetched };
+        self.positions.values().all(|it| position(it) >= it.input)
+    }
+
+    /// Whether a batch has failed, or was sent before `at_us`, and has not been acknowledged since.
+    pub fn has_pending_writes(&self, at_us: u64) -> bool {
+        !self.retrying.is_empty() || self.in_flight.values().any(|sent_us| *sent_us < at_us)
+    }
+
+    fn apply(&mut self, at_us: u64, event: &Event) {
+        match event {
+            Event::Connect { .. } => self.has_connected = true,
+            Event::Produce(it) if it.offset.is_some() || it.acks == 0 => {
+                self.last_acknowledged_us = Some(at_us);
+                self.topic.get_or_insert_with(|| it.partition.0.clone());
+                self.retrying.remove(&it.partition);
+            }
+            Event::Produce(it) => drop(self.retrying.insert(it.partition.clone())),
+            Event::Fetch { partition, to, .. } => {
+                self.last_fetched_us = Some(at_us);
+                self.topic.get_or_insert_with(|| partition.0.clone());
+                self.position(partition).fetched = *to;
+            }
+            // The next process does not retry the batches of this one.
+            Event::Stop => self.retrying.clear(),
+            Event::Commit { partition, offset, .. } => {
+                self.position(partition).committed = Some(*offset);
+            }
+            Event::Input { partition, offset } => {
+                let position = self.position(partition);
+                position.input = position.input.max(offset + 1);
+            }
+            _ => {}
+        }
+    }
+
+    fn position(&mut self, partition: &Partition) -> &mut Position {
+        self.positions.entry(partition.clone()).or_default()
+    }
+}
+
+impl Recording {
+    pub fn start() -> Self {
+        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self {
+            start: Instant::now(),
+            start_unix_ms: unix.as_millis() as i64,
+            state: Arc::default(),
+        }
+    }
+
+    pub fn now_us(&self) -> u64 {
+        self.start.elapsed().as_micros() as u64
+    }
+
+    pub fn record(&self, event: Event) {
+        let mut state = self.lock();
+        state.size_bytes = state.size_bytes.saturating_add(event.size_bytes());
+        if state.size_bytes <= HISTORY_BYTES_MAX {
+            let at_us = self.now_us();
+            state.progress.apply(at_us, &event);
+            state.entries.push(Entry { at_us, event });
+        }
+    }
+
+    /// Whether events are being dropped.
+    pub fn is_full(&self) -> bool {
+        self.size_bytes() > HISTORY_BYTES_MAX
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.lock().size_bytes
+    }
+
+    /// Keeps the run from passing.
+    pub fn mark_incomplete(&self, reason: impl Into<String>) {
+        let mut state = self.lock();
+        if state.incomplete.len() < REASONS_MAX {
+            state.incomplete.insert(reason.into());
+        }
+    }
+
+    pub fn progress<T>(&self, access: impl FnOnce(&mut Progress) -> T) -> T {
+        access(&mut self.lock().progress)
+    }
+
+    pub fn finish(&self, expectations: Expectations) -> History {
+        let full = self.is_full().then(|| {
+            let limit = HISTORY_BYTES_MAX >> 20;
+            format!("the history reached its limit of {limit} MiB; lower the application's rate")
+        });
+        let State { mut entries, incomplete, .. } = std::mem::take(&mut *self.lock());
+        let reasons = full.into_iter().chain(incomplete).map(|reason| Event::Incomplete { reason });
+        let at_us = self.now_us();
+        entries.extend(reasons.chain([Event::End]).map(|event| Entry { at_us, event }));
+        let expectations = Expectations { start_unix_ms: self.start_unix_ms, ..expectations };
+        History { expectations, entries }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_history_drops_events_and_says_so() {
+        let recording = Recording::start();
+        recording.record(Event::Stop);
+        recording.lock().size_bytes = HISTORY_BYTES_MAX;
+        recording.record(Event::Stop);
+        let history = recording.finish(Expectations::default());
+        assert_eq!(history.entries.iter().filter(|it| it.event == Event::Stop).count(), 1);
+        assert!(crate::check(&history).incomplete[0].contains("limit of 256 MiB"));
+    }
+}

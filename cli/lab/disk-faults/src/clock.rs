@@ -1,0 +1,138 @@
+//! Adds an offset to the wall clock. Monotonic clocks and the times of files are not affected.
+//!
+//! The file `CLOCK_SKEW_FILE` has two native 64-bit integers: the offset in milliseconds, which may change at any time,
+//! and the number of skewed readings so far.
+
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+use libc::{c_int, c_void, clockid_t, pthread_cond_t, pthread_mutex_t, timespec, timeval};
+
+const SECOND_NS: i64 = 1_000_000_000;
+/// A later deadline is on the wall clock: no machine has an uptime of 31 years.
+const UPTIME_MAX_S: i64 = 1_000_000_000;
+
+#[repr(C)]
+struct Skew {
+    offset_ms: AtomicI64,
+    readings: AtomicI64,
+}
+
+type ClockGettime = unsafe extern "C" fn(clockid_t, *mut timespec) -> c_int;
+
+static SKEW: OnceLock<&Skew> = OnceLock::new();
+/// The C library's function, which needs no system call.
+static ORIGINAL: OnceLock<ClockGettime> = OnceLock::new();
+
+// Runs when the library is loaded. Allocators read the clock, so a reading must not allocate.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static INITIALIZE: extern "C" fn() = initialize;
+
+extern "C" fn initialize() {
+    // SAFETY: the symbol has this signature, and a null pointer becomes `None`.
+    let original = unsafe {
+        std::mem::transmute::<*mut c_void, Option<ClockGettime>>(libc::dlsym(
+            libc::RTLD_NEXT,
+            c"clock_gettime".as_ptr(),
+        ))
+    };
+    let _ = (original.map(|it| ORIGINAL.set(it)), map_file().map(|it| SKEW.set(it)));
+}
+
+fn map_file() -> Option<&'static Skew> {
+    let path = std::env::var_os("CLOCK_SKEW_FILE")?;
+    let file =
+        File::options().read(true).write(true).create(true).truncate(false).open(path).ok()?;
+    file.set_len(size_of::<Skew>() as u64).ok()?;
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    // SAFETY: the mapping is aligned, lies within the file, and is never removed. All bytes are a valid `Skew`.
+    unsafe {
+        let memory = libc::mmap(
+            std::ptr::null_mut(),
+            size_of::<Skew>(),
+            access,
+            libc::MAP_SHARED,
+            file.as_raw_fd(),
+            0,
+        );
+        (memory != libc::MAP_FAILED).then(|| &*memory.cast::<Skew>())
+    }
+}
+
+fn offset_ms() -> i64 {
+    let Some(skew) = SKEW.get() else { return 0 };
+    let offset_ms = skew.offset_ms.load(Relaxed);
+    if offset_ms != 0 {
+        skew.readings.fetch_add(1, Relaxed);
+    }
+    offset_ms
+}
+
+fn shifted(time: timespec, ms: i64) -> timespec {
+    let ns = time.tv_nsec + ms * 1_000_000;
+    timespec {
+        tv_sec: time.tv_sec.saturating_add(ns.div_euclid(SECOND_NS)),
+        tv_nsec: ns.rem_euclid(SECOND_NS),
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
+    // SAFETY: the caller passes a writable pointer, which a successful call has filled.
+    unsafe {
+        let result = match ORIGINAL.get() {
+            Some(original) => original(clock, time),
+            None => libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int,
+        };
+        if result == 0 && matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE) {
+            *time = shifted(*time, offset_ms());
+        }
+        result
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn gettimeofday(time: *mut timeval, _zone: *mut c_void) -> c_int {
+    let mut now = timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `now` is writable, and so is `time` unless it is null.
+    unsafe {
+        let result = clock_gettime(libc::CLOCK_REALTIME, &raw mut now);
+        if !time.is_null() {
+            time.write(timeval { tv_sec: now.tv_sec, tv_usec: now.tv_nsec / 1000 });
+        }
+        result
+    }
+}
+
+unsafe extern "C" {
+    fn pthread_cond_clockwait(
+        condition: *mut pthread_cond_t,
+        mutex: *mut pthread_mutex_t,
+        clock: clockid_t,
+        deadline: *const timespec,
+    ) -> c_int;
+}
+
+/// The kernel compares a deadline with the true time. Without this, a timer whose clock is behind would spin.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pthread_cond_timedwait(
+    condition: *mut pthread_cond_t,
+    mutex: *mut pthread_mutex_t,
+    deadline: *const timespec,
+) -> c_int {
+    // SAFETY: both functions require the same of their pointers.
+    unsafe {
+        match (*deadline).tv_sec > UPTIME_MAX_S {
+            true => pthread_cond_clockwait(
+                condition,
+                mutex,
+                libc::CLOCK_REALTIME,
+                &shifted(*deadline, -offset_ms()),
+            ),
+            false => pthread_cond_clockwait(condition, mutex, libc::CLOCK_MONOTONIC, deadline),
+        }
+    }
+}

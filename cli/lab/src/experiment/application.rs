@@ -1,0 +1,69 @@
+//! The `[application]` section, for `janus lab run EXPERIMENT -- COMMAND`.
+
+use application::FindingKind;
+use serde::Deserialize;
+
+use super::file::{one_or_more, some_within};
+
+/// How the lab runs and checks the user's application.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Application {
+    /// The program and its arguments. If it is empty, the lab runs its own workload.
+    #[serde(skip)]
+    pub command: Vec<String>,
+    /// Further topics to create.
+    #[serde(deserialize_with = "one_or_more")]
+    pub topics: Vec<String>,
+    /// The topic to which the lab produces.
+    pub input: Option<String>,
+    /// The value of each input record, in which `{n}` is its number.
+    pub input_value: Option<String>,
+    /// The topic that must get one record for each input record, with the same key.
+    pub output: Option<String>,
+    /// A shell command that checks the effects outside Kafka.
+    pub verify: Option<String>,
+    /// Findings that do not fail the run.
+    #[serde(deserialize_with = "one_or_more")]
+    pub allow: Vec<FindingKind>,
+    /// The port of the first bootstrap address. 0 is any free port.
+    pub port: u16,
+    /// Where the application is in the topology.
+    pub region: Option<String>,
+    /// The time to start, to catch up after the faults, and for `verify`.
+    #[serde(deserialize_with = "some_within::<_, 1, 3600>")]
+    pub timeout_s: Option<u32>,
+}
+
+impl Application {
+    /// The topics that the lab creates.
+    pub(crate) fn all_topics(&self) -> impl Iterator<Item = &String> {
+        self.input.iter().chain(&self.output).chain(&self.topics)
+    }
+
+    /// An error has the wrong key and the reason.
+    pub(super) fn validate(&self) -> Result<(), (String, String)> {
+        for (key, value) in [("output", &self.output), ("input_value", &self.input_value)] {
+            if value.is_some() && self.input.is_none() {
+                return Err((key.into(), format!("application.{key} requires application.input")));
+            }
+        }
+        if self.output.is_some() && self.output == self.input {
+            return Err((
+                "output".into(),
+                "the input and the output must be different topics".into(),
+            ));
+        }
+        let is_legal = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+        match self
+            .all_topics()
+            .find(|it| !(1..250).contains(&it.len()) || !it.chars().all(is_legal))
+        {
+            Some(name) => Err((
+                name.clone(),
+                format!("'{name}' is not a topic name; use letters, digits, '-', '_' and '.'"),
+            )),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The lab's own clients beside an application. They connect to the brokers directly.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use application::Recording;
+use application::event::{Event, Partition};
+use client::{Bootstrap, Client};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use rdkafka::producer::{FutureProducer, FutureRecord};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{interval, sleep, timeout};
+
+use crate::client::{config, prompt_settings};
+use crate::experiment::Experiment;
+use crate::system::System;
+
+const LEADERS_INTERVAL: Duration = Duration::from_millis(200);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
+/// Beyond this many unacknowledged records, the input pauses.
+const PENDING_MAX: usize = 50_000;
+
+/// Produces numbered records to `application.input` until it is finished or dropped.
+pub(super) struct Input {
+    stop: oneshot::Sender<()>,
+    task: JoinSet<()>,
+}
+
+impl Input {
+    /// Returns when every partition has a record, so that the application always starts with a backlog.
+    pub(super) async fn start(
+        system: &dyn System,
+        experiment: &Experiment,
+        recording: &Recording,
+    ) -> Result<Option<Self>> {
+        let Some(topic) = experiment.application.input.clone() else { return Ok(None) };
+        let mut config = config(&system.bootstrap()?, &prompt_settings(system.session_ms()));
+        let producer: FutureProducer = config
+            .set("enable.idempotence", "true")
+            .create()
+            .context("cannot create a producer")?;
+        let template = experiment.application.input_value.clone().unwrap_or_else(|| "{n}".into());
+        let (partitions, recording) = (experiment.load.partitions, recording.clone());
+        let send = move |number: u32| {
+            let (producer, topic, recording) = (producer.clone(), topic.clone(), recording.clone());
+            let (key, index) = (number.to_string(), (number % partitions) as i32);
+            let value = template.replace("{n}", &key);
+            async move {
+                let record = FutureRecord::to(&topic).partition(index).key(&key).payload(&value);
+                match producer.send(record, Duration::ZERO).await {
+                    Ok(sent) => recording.record(Event::Input {
+                        partition: Partition(topic, index),
+                        offset: sent.offset,
+                    }),
+                    Err((error, _)) => recording
+                        .mark_incomplete(format!("the lab could not produce its input: {error}")),
+                }
+            }
+        };
+        futures::future::join_all((0..partitions).map(&send)).await;
+        let mut schedule = interval(Duration::from_secs(1) / (experiment.load.rate * partitions));
+        let ((stop, mut stopped), mut task) = (oneshot::channel(), JoinSet::new());
+        task.spawn(async move {
+            let (mut pending, mut numbers) = (FuturesUnordered::new(), partitions..u32::MAX);
+            loop {
+                tokio::select! {
+                    _ = schedule.tick(), if pending.len() < PENDING_MAX => pending.extend(numbers.next().map(&send)),
+                    Some(()) = pending.next() => {}
+                    _ = &mut stopped => break,
+                }
+            }
+            pending.collect().await
+        });
+        Ok(Some(Self { stop, task }))
+    }
+
+    /// Stops producing, and waits for the outcome of the last records.
+    pub(super) async fn finish(self) {
+        drop(self.stop);
+        self.task.join_all().await;
+    }
+}
+
+/// Records each new leader epoch. It never returns.
+pub(super) async fn watch_leaders(bootstrap: Bootstrap, recording: Recording) {
+    let mut epochs = BTreeMap::new();
+    // An isolated broker has old metadata, so the brokers are asked in turn.
+    for broker in bootstrap.split(',').cycle() {
+        sleep(LEADERS_INTERVAL).await;
+        let request =
+            async { Client::connect(&bootstrap.at(broker)).await?.cached_metadata(None).await };
+        let Ok(Ok(metadata)) = timeout(METADATA_TIMEOUT, request).await else { continue };
+        for topic in metadata.topics.iter().filter(|it| !it.is_internal) {
+            for found in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
+                let partition = Partition(
+                    topic.name.as_deref().unwrap_or_default().into(),
+                    found.partition_index,
+                );
+                if epochs.get(&partition) < Some(&found.leader_epoch) {
+                    epochs.insert(partition.clone(), found.leader_epoch);
+                    recording.record(Event::Leader { partition, broker: found.leader_id });
+                }
+            }
+        }
+    }
+}

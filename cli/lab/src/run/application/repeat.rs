@@ -1,0 +1,330 @@
+//! One repeat: starts the application, injects the faults, lets it catch up, and reads everything back.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use application::event::{Event, Expectations, History};
+use application::{FindingKind, Progress, Proxy, Recording};
+use cluster::Role;
+use tokio::task::JoinSet;
+
+use super::clients::{Input, watch_leaders};
+use crate::client::{Topic, ensure_topics};
+use crate::experiment::{Experiment, Guarantee, Limits};
+use crate::publisher::RunClock;
+use crate::run::inject::{Injected, Injector, Notice, wait_until_healthy};
+use crate::run::repeat::HEALTH_TIMEOUT;
+use crate::run::supervisor::{self, Supervisor};
+use crate::run::targets::Targets;
+use crate::system::System;
+
+/// Above the 45 s for which a group waits for a killed member, and librdkafka's request timeout of 60 s.
+const DEFAULT_TIMEOUT_S: u32 = 90;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The application has finished its output when it has written nothing for this long.
+const QUIET_US: u64 = 2_000_000;
+
+pub(super) struct Observed {
+    pub history: History,
+    pub faults: Vec<Injected>,
+    /// Failures that are not in the history.
+    pub failures: Vec<String>,
+}
+
+pub(super) struct Repeat<'a> {
+    system: &'a Arc<dyn System>,
+    experiment: &'a Experiment,
+    number: u32,
+    directory: &'a Path,
+    told: &'a (dyn Fn(&str) + Sync),
+    timeout: Duration,
+    recording: Recording,
+    faults: Vec<Injected>,
+    failures: Vec<String>,
+}
+
+impl<'a> Repeat<'a> {
+    pub(super) fn new(
+        system: &'a Arc<dyn System>,
+        experiment: &'a Experiment,
+        number: u32,
+        directory: &'a Path,
+        told: &'a (dyn Fn(&str) + Sync),
+    ) -> Self {
+        let timeout = Duration::from_secs(
+            experiment.application.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S).into(),
+        );
+        Self {
+            system,
+            experiment,
+            number,
+            directory,
+            told,
+            timeout,
+            recording: Recording::start(),
+            faults: Vec::new(),
+            failures: Vec::new(),
+        }
+    }
+
+    pub(super) async fn run(mut self) -> Observed {
+        if let Err(error) = self.observe().await {
+            self.recording.mark_incomplete(format!("{error:#}"));
+        }
+        let Experiment { application, limits, load, .. } = self.experiment;
+        let Limits { write_gap_ms, read_gap_ms, write_p99_ms, .. } = *limits;
+        let mut allow = application.allow.clone();
+        if load.guarantee == Guarantee::AtLeastOnce {
+            allow.extend([FindingKind::Duplicated, FindingKind::Reprocessed]);
+        }
+        let (input, output) = (application.input.clone(), application.output.clone());
+        let expected = Expectations {
+            input,
+            output,
+            allow,
+            write_gap_ms,
+            read_gap_ms,
+            write_p99_ms,
+            ..Expectations::default()
+        };
+        Observed {
+            history: self.recording.finish(expected),
+            faults: self.faults,
+            failures: self.failures,
+        }
+    }
+
+    async fn observe(&mut self) -> Result<()> {
+        let system = self.system.as_ref();
+        self.start_cluster().await?;
+        let proxy = self.start_proxy().await?;
+        let input = Input::start(system, self.experiment, &self.recording).await?;
+        let mut leaders = JoinSet::new();
+        leaders.spawn(watch_leaders(system.bootstrap()?, self.recording.clone()));
+        let command = self.experiment.application.command.clone();
+        let application =
+            Supervisor::start(command, proxy, self.recording.clone(), self.directory.into())?;
+        let exercised = self.exercise(&application, input).await;
+        match (application.exit_status(), exercised) {
+            (Some(status), _) => {
+                let when = if self.faults.is_empty() {
+                    "the first fault"
+                } else {
+                    "the end of the experiment"
+                };
+                let log = self.directory.join("application.log");
+                self.recording.mark_incomplete(format!(
+                    "the application exited before {when} ({status}); see {}",
+                    log.display()
+                ));
+                let has_crashed = !self.faults.is_empty() && !status.success();
+                self.failures.extend(
+                    has_crashed.then(|| "the application did not survive the faults".into()),
+                );
+            }
+            (None, Err(error)) => self.recording.mark_incomplete(format!("{error:#}")),
+            (None, Ok(())) => {}
+        }
+        (self.told)("stopping the application");
+        application.stop().await;
+        (self.told)("reading back all records");
+        application::read_back(&system.bootstrap()?, &self.recording)
+            .await
+            .context("cannot read the records back")?;
+        self.verify().await
+    }
+
+    async fn start_cluster(&self) -> Result<()> {
+        let (system, load) = (self.system.as_ref(), &self.experiment.load);
+        system.up().await?;
+        let topics =
+            BTreeSet::from_iter(self.experiment.application.all_topics()).into_iter().map(|name| {
+                Topic {
+                    name: name.clone(),
+                    partitions: load.partitions as i32,
+                    replication_factor: load.replication_factor.map(|it| it as i32),
+                    config: load.topic.pairs(),
+                }
+            });
+        for topic in Vec::from_iter(topics) {
+            ensure_topics(&system.bootstrap()?, &[topic]).await?;
+        }
+        wait_until_healthy(system, HEALTH_TIMEOUT)
+            .await
+            .context("the cluster was not healthy before the first fault")
+    }
+
+    async fn start_proxy(&self) -> Result<Proxy> {
+        let Experiment { application, topology, .. } = self.experiment;
+        let mut brokers = self.system.server_ids();
+        brokers.retain(|it| it.role == Role::Broker);
+        let addresses =
+            brokers.iter().filter_map(|it| Some((it.id, self.system.endpoint(*it)?))).collect();
+        let proxy = Proxy::start(&addresses, application.port, self.recording.clone()).await;
+        let proxy = proxy.with_context(|| {
+            format!("cannot start the proxy with application.port = {}", application.port)
+        })?;
+        for broker in brokers {
+            let (here, there) = (application.region.as_deref(), topology.region_of(broker));
+            proxy.network().set_distance(
+                &Proxy::APPLICATION,
+                &broker.id,
+                topology.latency(here, there),
+            );
+            proxy.network().set_distance(
+                &broker.id,
+                &Proxy::APPLICATION,
+                topology.latency(there, here),
+            );
+        }
+        Ok(proxy)
+    }
+
+    async fn exercise(&mut self, application: &Supervisor, input: Option<Input>) -> Result<()> {
+        (self.told)("waiting for the application");
+        self.wait_for_start(application).await?;
+        self.inject(application).await?;
+        (self.told)("waiting for the application to catch up");
+        if let Err(error) = wait_until_healthy(self.system.as_ref(), HEALTH_TIMEOUT).await {
+            self.failures.push(format!("the cluster did not recover: {error:#}"));
+            bail!("the application had no chance to finish");
+        }
+        let (recovered_us, has_input) = (self.recording.now_us(), input.is_some());
+        let has_resumed = |it: &Progress| {
+            let last = [
+                it.last_acknowledged_us,
+                it.last_fetched_us.filter(|_| has_input || it.last_acknowledged_us.is_none()),
+            ];
+            last.into_iter().flatten().all(|it| it > recovered_us)
+                && !it.has_pending_writes(recovered_us)
+        };
+        self.wait_for(application, has_resumed)
+            .await
+            .context("the application did not resume after the faults")?;
+        if let Some(input) = input {
+            input.finish().await;
+            let consumed = self.wait_for(application, Progress::has_consumed_input).await;
+            consumed.context("the application did not consume and commit all input; lower load.rate if it is slow")?;
+        }
+        // A backlog in the application is not visible, so it gets time to send one.
+        let (caught_up_us, has_output) =
+            (self.recording.now_us(), self.experiment.application.output.is_some());
+        let is_finished = |it: &Progress| {
+            let last_us =
+                it.last_acknowledged_us.filter(|_| has_output).unwrap_or(0).max(caught_up_us);
+            self.recording.now_us() > last_us + QUIET_US && !it.has_pending_writes(last_us)
+        };
+        self.wait_for(application, is_finished)
+            .await
+            .context("the application did not finish writing")
+    }
+
+    async fn wait_for_start(&self, application: &Supervisor) -> Result<()> {
+        let settings = &self.experiment.application;
+        let missing = |it: &Progress| match (it.last_fetched_us, it.last_acknowledged_us) {
+            _ if !it.has_connected => Some(
+                "never connected to the proxy; it must use the address in BOOTSTRAP_SERVERS or {bootstrap}",
+            ),
+            (None, _) if settings.input.is_some() => Some("consumed no input"),
+            (_, None) if settings.output.is_some() => Some("produced no output"),
+            (None, None) => {
+                Some("produced and consumed no record; a consumer needs application.input")
+            }
+            _ => None,
+        };
+        let started = self.wait_for(application, |it| missing(it).is_none()).await;
+        started.with_context(|| {
+            format!(
+                "the application {}",
+                self.recording.progress(|it| missing(it)).unwrap_or("started late")
+            )
+        })
+    }
+
+    async fn inject(&mut self, application: &Supervisor) -> Result<()> {
+        let (topic, group, transactional_id) = self.recording.progress(|it| {
+            (it.topic.clone(), it.groups.first().cloned(), it.transactional_id.clone())
+        });
+        let targets = Targets {
+            system: self.system,
+            topology: &self.experiment.topology,
+            topic: topic.as_deref().unwrap_or_default(),
+            group: group.as_deref(),
+            transactional_id: transactional_id.as_deref(),
+        };
+        let injector = Injector::new(
+            self.experiment,
+            self.number,
+            targets,
+            Some(application),
+            RunClock::start(),
+        )
+        .await?;
+        let mut has_exited = None;
+        let faults = injector.run(|notice| {
+            if let Notice::Begins { what, .. } | Notice::Ended(what) = notice {
+                has_exited.get_or_insert_with(|| application.exit_status().is_some());
+                self.recording.record(Event::Fault { what: what.into() });
+                (self.told)(what);
+            }
+        });
+        let faults = faults.await?;
+        if has_exited == Some(true) {
+            bail!("the application has exited");
+        }
+        for fault in &faults {
+            self.failures.extend(fault.failed.clone());
+            if let Some(why) = &fault.without_effect {
+                self.recording.mark_incomplete(format!("a fault had no effect: {why}"));
+            }
+        }
+        self.faults = faults;
+        Ok(())
+    }
+
+    async fn wait_for(
+        &self,
+        application: &Supervisor,
+        is_done: impl Fn(&Progress) -> bool,
+    ) -> Result<()> {
+        let deadline = Instant::now() + self.timeout;
+        while !self.recording.progress(|it| is_done(it)) {
+            if application.exit_status().is_some() || self.recording.is_full() {
+                bail!("the recording has ended");
+            }
+            if Instant::now() >= deadline {
+                bail!("waited for {} s (application.timeout_s)", self.timeout.as_secs());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn verify(&mut self) -> Result<()> {
+        let Some(line) =
+            self.experiment.application.verify.as_ref().filter(|_| !self.faults.is_empty())
+        else {
+            return Ok(());
+        };
+        (self.told)("running the verify command");
+        let process = supervisor::spawn(
+            &["sh", "-c", line],
+            &self.system.bootstrap()?,
+            self.directory,
+            "verify.log",
+        )?;
+        let status = process
+            .wait(self.timeout)
+            .await
+            .context("the verify command did not end within application.timeout_s")?;
+        let log = self.directory.join("verify.log");
+        self.failures.extend(
+            (!status.success())
+                .then(|| format!("the verify command failed ({status}); see {}", log.display())),
+        );
+        Ok(())
+    }
+}

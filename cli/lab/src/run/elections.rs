@@ -1,0 +1,76 @@
+//! Counts the elections of controllers and of ZooKeeper leaders during a repeat.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cluster::Role;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+use super::inject::Injected;
+use crate::experiment::Experiment;
+use crate::publisher::lock;
+use crate::system::System;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The elections of one repeat.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Elections {
+    /// How far the controller epoch rose. `null` if the system does not report it, or the mode was switched.
+    pub controller: Option<u64>,
+    /// The leaders of the ensemble, in the order in which they were seen.
+    pub zookeeper_leaders: Vec<i32>,
+    /// Elections of both kinds. `null` if a fault that was not transient hit a controller or a ZooKeeper server.
+    pub needless: Option<u64>,
+}
+
+/// Polls until it is ended or dropped.
+pub(super) struct ElectionWatcher {
+    system: Arc<dyn System>,
+    first_epoch: Option<u64>,
+    leaders: Arc<Mutex<Vec<i32>>>,
+    polling: JoinSet<()>,
+}
+
+impl ElectionWatcher {
+    pub(super) async fn begin(system: &Arc<dyn System>, experiment: &Experiment) -> Self {
+        let (leaders, mut polling) = (Arc::<Mutex<Vec<i32>>>::default(), JoinSet::new());
+        let (polled, seen) = (system.clone(), leaders.clone());
+        polling.spawn(async move {
+            loop {
+                note_leader(polled.as_ref(), &seen).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        });
+        let first_epoch = epoch(system.as_ref()).await.filter(|_| !experiment.switches_the_mode());
+        Self { system: system.clone(), first_epoch, leaders, polling }
+    }
+
+    pub(super) async fn end(mut self, faults: &[Injected]) -> Elections {
+        self.polling.shutdown().await;
+        note_leader(self.system.as_ref(), &self.leaders).await;
+        let controller =
+            epoch(self.system.as_ref()).await.and_then(|it| it.checked_sub(self.first_epoch?));
+        let zookeeper_leaders = lock(&self.leaders).clone();
+        let mut failed = faults.iter().filter(|it| !it.transient).flat_map(|it| &it.servers);
+        let all = controller.map(|it| it + zookeeper_leaders.len().saturating_sub(1) as u64);
+        Elections {
+            controller,
+            zookeeper_leaders,
+            needless: all.filter(|_| failed.all(|it| it.role == Role::Broker)),
+        }
+    }
+}
+
+async fn epoch(system: &dyn System) -> Option<u64> {
+    Some(system.status().await.ok()?.controller?.epoch)
+}
+
+async fn note_leader(system: &dyn System, leaders: &Mutex<Vec<i32>>) {
+    if let Ok(Some(leader)) = system.ensemble_leader().await {
+        let mut leaders = lock(leaders);
+        leaders.push(leader.id);
+        leaders.dedup();
+    }
+}

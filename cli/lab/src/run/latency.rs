@@ -1,0 +1,56 @@
+//! Latency percentiles during the faults, and the round trips that the links between servers achieved.
+
+use std::ops::Range;
+
+use application::Latency;
+use serde::{Deserialize, Serialize};
+
+use super::measures::ms;
+use crate::experiment::Topology;
+use crate::system::System;
+
+/// The latencies of one repeat.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Latencies {
+    /// From when a record was due until it was acknowledged.
+    pub write: Option<Latency>,
+    /// Of a metadata change through a broker. A failed change lasts until a later one succeeds.
+    pub admin: Option<Latency>,
+    /// The links of a topology that had traffic in both directions.
+    pub links: Vec<RoundTrip>,
+}
+
+/// The round trip between two servers, outside the faults.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RoundTrip {
+    /// The two servers.
+    pub between: [String; 2],
+    /// According to the topology.
+    pub configured_ms: f64,
+    /// The median of the servers' own traffic.
+    pub measured_ms: f64,
+}
+
+/// The percentiles of the operations, given as start and end, that started in `window_us`.
+pub(super) fn during(
+    window_us: &Range<u64>,
+    operations: impl Iterator<Item = (u64, u64)>,
+) -> Option<Latency> {
+    let started = operations.filter(|(from_us, _)| window_us.contains(from_us));
+    Latency::of(started.map(|(from_us, to_us)| to_us.saturating_sub(from_us)).collect())
+}
+
+pub(super) fn round_trips(system: &dyn System, topology: &Topology) -> Vec<RoundTrip> {
+    let servers = system.server_ids();
+    let pairs = servers.iter().flat_map(|one| servers.iter().map(move |other| (one, other)));
+    let measured = pairs.filter(|(one, other)| one < other).filter_map(|(one, other)| {
+        let (here, there) = (Some(topology.region_of(*one)?), topology.region_of(*other));
+        let configured = topology.latency(here, there) + topology.latency(there, here);
+        Some(RoundTrip {
+            between: [one, other].map(ToString::to_string),
+            configured_ms: ms(configured.as_micros() as u64),
+            measured_ms: ms(system.network()?.round_trip(one, other)?.as_micros() as u64),
+        })
+    });
+    measured.collect()
+}

@@ -1,0 +1,149 @@
+//! The network faults that are in effect. The state of a link follows from all faults that include it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use application::Proxy;
+use cluster::{LinkFaults, Network, Role, ServerId};
+
+use crate::experiment::{Act, Way};
+
+/// One end of a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Node {
+    Server(ServerId),
+    Application,
+}
+
+/// A sender and a receiver.
+type Link = (Node, Node);
+
+struct Active {
+    links: Vec<Link>,
+    faults: LinkFaults,
+    bytes_before: u64,
+}
+
+pub(super) struct NetworkFaults<'a> {
+    servers: Option<&'a Network<ServerId>>,
+    application: Option<&'a Network<i32>>,
+    /// By the number of the fault.
+    active: BTreeMap<usize, Active>,
+}
+
+impl Node {
+    /// Its ID in the application's network.
+    fn proxy_id(self) -> Option<i32> {
+        match self {
+            Self::Server(it) => (it.role == Role::Broker).then_some(it.id),
+            Self::Application => Some(Proxy::APPLICATION),
+        }
+    }
+}
+
+/// The links between targets and peers. Targets on the same side of a network partition still reach each other.
+pub(super) fn links(act: Act, targets: &BTreeSet<Node>, peers: &BTreeSet<Node>) -> Vec<Link> {
+    let (is_cut, way) = match act {
+        Act::Cut(way) => (true, way),
+        _ => (false, Way::Both),
+    };
+    let mut links = Vec::new();
+    for target in targets {
+        for peer in peers.iter().filter(|it| *it != target && !(is_cut && targets.contains(it))) {
+            links.extend((way != Way::In).then_some((*target, *peer)));
+            links.extend((way != Way::Out).then_some((*peer, *target)));
+        }
+    }
+    links
+}
+
+impl<'a> NetworkFaults<'a> {
+    pub(super) fn new(servers: Option<&'a Network<ServerId>>, proxy: Option<&'a Proxy>) -> Self {
+        Self { servers, application: proxy.map(Proxy::network), active: BTreeMap::new() }
+    }
+
+    pub(super) fn begin(&mut self, number: usize, act: Act, links: &[Link]) {
+        let faults = link_faults(act);
+        let bytes_before = self.affected_bytes(links, faults);
+        self.active.insert(number, Active { links: links.to_vec(), faults, bytes_before });
+        self.apply(links);
+    }
+
+    /// Returns whether the fault affected any traffic.
+    pub(super) fn end(&mut self, number: usize) -> bool {
+        let Some(Active { links, faults, bytes_before }) = self.active.remove(&number) else {
+            return false;
+        };
+        self.apply(&links);
+        self.affected_bytes(&links, faults) != bytes_before
+    }
+
+    fn apply(&self, links: &[Link]) {
+        for link in links {
+            let active = self.active.values().filter(|it| it.links.contains(link));
+            let faults = active.map(|it| it.faults).fold(LinkFaults::default(), worse);
+            match link {
+                (Node::Server(from), Node::Server(to)) => {
+                    self.servers.map(|it| it.set(from, to, faults))
+                }
+                _ => self.of_application(link).map(|(it, from, to)| it.set(&from, &to, faults)),
+            };
+        }
+    }
+
+    fn affected_bytes(&self, links: &[Link], faults: LinkFaults) -> u64 {
+        let counts = links.iter().filter_map(|link| match link {
+            (Node::Server(from), Node::Server(to)) => {
+                self.servers.map(|it| (it.held(from, to), it.passed(from, to)))
+            }
+            _ => self
+                .of_application(link)
+                .map(|(it, from, to)| (it.held(&from, &to), it.passed(&from, &to))),
+        });
+        counts.map(|(held, passed)| if faults.cut { held } else { passed }).sum()
+    }
+
+    fn of_application(&self, (from, to): &Link) -> Option<(&Network<i32>, i32, i32)> {
+        Some((self.application?, from.proxy_id()?, to.proxy_id()?))
+    }
+}
+
+/// Combines two faults on the same link.
+fn worse(one: LinkFaults, other: LinkFaults) -> LinkFaults {
+    LinkFaults {
+        cut: one.cut || other.cut,
+        delay: one.delay.max(other.delay),
+        jitter: one.jitter.max(other.jitter),
+        bytes_per_s: one.bytes_per_s.into_iter().chain(other.bytes_per_s).min(),
+    }
+}
+
+fn link_faults(act: Act) -> LinkFaults {
+    let fair = LinkFaults::default();
+    match act {
+        Act::Cut(_) => LinkFaults { cut: true, ..fair },
+        Act::Delay { delay_ms, jitter_ms } => LinkFaults {
+            delay: Duration::from_millis(delay_ms.into()),
+            jitter: Duration::from_millis(jitter_ms.into()),
+            ..fair
+        },
+        Act::Throttle { kb_per_s } => {
+            LinkFaults { bytes_per_s: Some(kb_per_s.saturating_mul(1000)), ..fair }
+        }
+        _ => fair,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_that_meet_do_not_undo_each_other() {
+        let cut = link_faults(Act::Cut(Way::Both));
+        let slow = link_faults(Act::Delay { delay_ms: 100, jitter_ms: 0 });
+        let both = worse(cut, slow);
+        assert!(both.cut && both.delay == Duration::from_millis(100));
+        assert_eq!(worse(LinkFaults::default(), slow), slow);
+    }
+}

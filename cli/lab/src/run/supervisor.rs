@@ -1,0 +1,117 @@
+//! Runs the user's application behind the proxy, and keeps its process in the state that the faults require.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use application::event::Event;
+use application::{Process, Proxy, Recording};
+use tokio::process::Command;
+
+use crate::publisher::lock;
+use crate::system::Signal;
+
+/// The time between SIGTERM and SIGKILL.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Dropping it kills the application.
+pub(super) struct Supervisor {
+    proxy: Proxy,
+    recording: Recording,
+    command: Vec<String>,
+    directory: PathBuf,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    process: Option<Process>,
+    /// The signals of the active faults, by their number.
+    faults: BTreeMap<usize, Signal>,
+}
+
+/// Starts a command with the lab's environment. Its output goes to the file `log` in `directory`.
+pub(super) fn spawn(
+    words: &[impl AsRef<str>],
+    bootstrap: &str,
+    directory: &Path,
+    log: &str,
+) -> Result<Process> {
+    let mut words = words.iter().map(|it| it.as_ref().replace("{bootstrap}", bootstrap));
+    let program = words.next().context("the command is empty")?;
+    let mut command = Command::new(&program);
+    command.args(words).env("JANUS_LAB_DIR", directory);
+    command.envs(["BOOTSTRAP_SERVERS", "KAFKA_BOOTSTRAP_SERVERS"].map(|name| (name, bootstrap)));
+    Process::spawn(command, &directory.join(log)).with_context(|| format!("cannot start {program}"))
+}
+
+impl Supervisor {
+    pub(super) fn start(
+        command: Vec<String>,
+        proxy: Proxy,
+        recording: Recording,
+        directory: PathBuf,
+    ) -> Result<Self> {
+        let supervisor = Self { proxy, recording, command, directory, state: Mutex::default() };
+        supervisor.reconcile()?;
+        Ok(supervisor)
+    }
+
+    pub(super) fn proxy(&self) -> &Proxy {
+        &self.proxy
+    }
+
+    /// The status, if the application has exited without a signal from the lab.
+    pub(super) fn exit_status(&self) -> Option<ExitStatus> {
+        lock(&self.state).process.as_mut()?.exit_status()
+    }
+
+    pub(super) async fn begin_fault(&self, number: usize, signal: Signal) {
+        // A restart would hide that the application had exited.
+        if self.exit_status().is_some() {
+            return;
+        }
+        lock(&self.state).faults.insert(number, signal);
+        match signal {
+            Signal::Pause => lock(&self.state).process.iter().for_each(|it| it.set_paused(true)),
+            _ => self.terminate(signal).await,
+        }
+    }
+
+    pub(super) fn end_fault(&self, number: usize) -> Result<()> {
+        let was_active = lock(&self.state).faults.remove(&number).is_some();
+        if was_active { self.reconcile() } else { Ok(()) }
+    }
+
+    /// Stops the application, and waits until all its requests are in the history.
+    pub(super) async fn stop(self) {
+        self.terminate(Signal::Stop).await;
+        self.proxy.close().await;
+    }
+
+    async fn terminate(&self, signal: Signal) {
+        let Some(process) = lock(&self.state).process.take() else { return };
+        self.recording.record(Event::Stop);
+        match signal {
+            Signal::Stop => process.stop(GRACE).await,
+            _ => drop(process),
+        }
+    }
+
+    fn reconcile(&self) -> Result<()> {
+        let State { process, faults } = &mut *lock(&self.state);
+        if process.is_none() && faults.values().all(|it| *it == Signal::Pause) {
+            *process = Some(spawn(
+                &self.command,
+                &self.proxy.bootstrap(),
+                &self.directory,
+                "application.log",
+            )?);
+        }
+        process.iter().for_each(|it| it.set_paused(!faults.is_empty()));
+        Ok(())
+    }
+}

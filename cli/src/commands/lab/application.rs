@@ -1,0 +1,113 @@
+//! `janus lab run EXPERIMENT -- COMMAND`: tests the user's application.
+
+use anyhow::Result;
+use lab::experiment::{Act, Experiment, Limits, Load};
+use lab::report::ApplicationReport;
+use lab::run::Moment;
+use lab::system::cannot;
+
+use super::show::{conclude_with, say};
+use super::{Modes, Run, Source, release};
+use crate::commands::up::Interrupts;
+use crate::output::{Output, Table};
+use crate::{Unknown, Usage};
+
+impl Run {
+    pub(super) async fn test_application(
+        &self,
+        source: &Source,
+        mut experiment: Experiment,
+        output: &Output,
+    ) -> Result<()> {
+        experiment.application.command.clone_from(&self.command);
+        if source.file.is_none() {
+            // The limits of a built-in experiment are targets for the lab's tuned clients.
+            let overrides = [vec![("limits".into(), "none".into())], self.set.clone()].concat();
+            experiment.limits = self.experiment(source, &overrides)?.limits;
+        }
+        if let Some(reason) = self.unsupported(source, &experiment) {
+            return Err(Usage::new(format!("cannot test an application with {reason}")).into());
+        }
+        let folder = self.folder(&format!("{}-{}", experiment.name, experiment.seed));
+        let plan = self.plan(experiment, source, self.mode.unwrap_or(Modes::Raft), &folder)?;
+        for system in &plan.systems {
+            if let Some(reason) = cannot(system.as_ref(), &plan.experiment) {
+                return Err(Unknown(format!("{} was not tested: {reason}", system.name())).into());
+            }
+        }
+        let mut interrupts = Interrupts::new()?;
+        let bar = output.progress(text::escape(&plan.experiment.about));
+        let tell = |moment: Moment<'_>| say(&bar, output, plan.repeats.len(), &moment);
+        let runs = lab::run::application::run(&plan, &tell, interrupts.next()).await;
+        bar.finish_and_clear();
+        let report = ApplicationReport::new(&plan, runs?);
+        lab::report::write_application(&report)?;
+        output.show(&report, || table(&report))?;
+        output.note(format!("report written to {}", report.report.display()));
+        conclude_with(report.verdict, &report.reasons())
+    }
+
+    /// The first setting that would be ignored or cannot work.
+    fn unsupported(&self, source: &Source, experiment: &Experiment) -> Option<&'static str> {
+        let Limits { group_gap_ms, admin_gap_ms, admin_p99_ms, .. } = experiment.limits;
+        let properties =
+            |it: &Load| (it.producer_properties(), it.consumer_properties(), it.profile);
+        let is_own =
+            source.file.is_some() || self.set.iter().any(|(key, _)| key.starts_with("load."));
+        let reasons = [
+            (
+                self.beside.iter().any(|it| release(it).is_none()),
+                "a cluster description; each repeat needs an empty cluster",
+            ),
+            (experiment.sweep.is_some(), "a sweep; choose one of its values with --set"),
+            (experiment.cluster.idle_partitions > 0, "cluster.idle_partitions; remove it"),
+            (
+                experiment.faults.iter().any(|it| it.act == Act::Replace),
+                "`replace`; the proxy has a fixed set of brokers",
+            ),
+            (
+                group_gap_ms.or(admin_gap_ms).or(admin_p99_ms).is_some(),
+                "this limit; use write_gap_ms, write_p99_ms or read_gap_ms",
+            ),
+            (
+                is_own && properties(&experiment.load) != properties(&Load::default()),
+                "client settings in [load]; set them in the application",
+            ),
+        ];
+        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    }
+}
+
+fn table(report: &ApplicationReport) -> Table {
+    let mut table = Table::new([
+        "system",
+        "repeat",
+        "verdict",
+        "acknowledged",
+        "consumed",
+        "write gap",
+        "findings",
+    ]);
+    table.title(format!("{}: {}", report.about, report.verdict));
+    for run in &report.runs {
+        let findings = run
+            .records
+            .findings
+            .iter()
+            .map(|it| it.summary() + if it.allowed { " (allowed)" } else { "" });
+        table.row([
+            run.name.clone(),
+            run.repeat.to_string(),
+            run.verdict.to_string(),
+            run.records.acknowledged.to_string(),
+            run.records.consumed.to_string(),
+            run.records.write_latency.map_or("-".into(), |it| format!("{:.0} ms", it.max_ms)),
+            Vec::from_iter(findings).join(", "),
+        ]);
+    }
+    table.footer(
+        Vec::from_iter(report.not_shown.iter().map(|it| format!("{}: {}", it.what, it.why)))
+            .join("\n"),
+    );
+    table
+}
