@@ -46,6 +46,14 @@ pub struct LinkFaults {
     pub bytes_per_s: Option<u32>,
 }
 
+/// How a client retries a refused connection. The proxy has already accepted the connection when the server refuses
+/// it, so it must retry on behalf of a client that would give up on a closed connection.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ConnectRetries {
+    pub(crate) count: u32,
+    pub(crate) backoff: Duration,
+}
+
 /// One direction between two peers.
 #[derive(Debug, Default)]
 struct Link {
@@ -100,10 +108,21 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
 
     /// Starts the proxy through which `from` reaches `to`, which listens at `address`. Returns the proxy's port.
     pub async fn open(&self, from: &Peer, to: &Peer, address: SocketAddr) -> io::Result<u16> {
+        self.open_with_retries(from, to, address, ConnectRetries::default()).await
+    }
+
+    /// Like [`Self::open`], with a proxy that retries refused connections.
+    pub(crate) async fn open_with_retries(
+        &self,
+        from: &Peer,
+        to: &Peer,
+        address: SocketAddr,
+        retries: ConnectRetries,
+    ) -> io::Result<u16> {
         let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let port = door.local_addr()?.port();
         let ways = [self.link(from, to), self.link(to, from)];
-        lock(&self.doors).spawn(attend(door, port, address, ways));
+        lock(&self.doors).spawn(attend(door, port, address, retries, ways));
         Ok(port)
     }
 
@@ -164,7 +183,13 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
 
 /// The proxy's accept loop. While the target server refuses connections, the proxy closes its own listener, so that
 /// peers also get "connection refused" and can tell that the process is down.
-async fn attend(mut door: TcpListener, port: u16, address: SocketAddr, ways: [Arc<Link>; 2]) {
+async fn attend(
+    mut door: TcpListener,
+    port: u16,
+    address: SocketAddr,
+    retries: ConnectRetries,
+    ways: [Arc<Link>; 2],
+) {
     let mut connections = JoinSet::new();
     let (refused, mut refusals) = mpsc::channel(1);
     loop {
@@ -172,7 +197,7 @@ async fn attend(mut door: TcpListener, port: u16, address: SocketAddr, ways: [Ar
             accepted = door.accept() => match accepted {
                 Ok((near, _)) => {
                     let (ways, refused) = (ways.clone(), refused.clone());
-                    connections.spawn(connect(near, address, ways, refused));
+                    connections.spawn(connect(near, address, retries, ways, refused));
                 }
                 Err(_) => tokio::time::sleep(REFUSED_PAUSE).await,
             },
@@ -209,21 +234,29 @@ async fn reopen(port: u16) -> TcpListener {
 async fn connect(
     near: TcpStream,
     address: SocketAddr,
+    retries: ConnectRetries,
     [there, back]: [Arc<Link>; 2],
     refused: mpsc::Sender<TcpStream>,
 ) {
-    // The TCP handshake needs both directions.
-    fair(&there).await;
-    fair(&back).await;
-    delay_until(Instant::now() + there.latency() + back.latency()).await;
-    let far = match TcpStream::connect(address).await {
-        Ok(far) => far,
-        Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
-            // One pending notification is enough to make the accept loop close its listener.
-            let _ = refused.try_send(near);
-            return;
+    let mut retries_left = retries.count;
+    let far = loop {
+        // The TCP handshake needs both directions.
+        fair(&there).await;
+        fair(&back).await;
+        delay_until(Instant::now() + there.latency() + back.latency()).await;
+        match TcpStream::connect(address).await {
+            Ok(far) => break far,
+            Err(error) if error.kind() != ErrorKind::ConnectionRefused => return,
+            Err(_) if retries_left > 0 => {
+                retries_left -= 1;
+                tokio::time::sleep(retries.backoff).await;
+            }
+            Err(_) => {
+                // One pending notification is enough to make the accept loop close its listener.
+                let _ = refused.try_send(near);
+                return;
+            }
         }
-        Err(_) => return,
     };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
@@ -379,6 +412,25 @@ mod tests {
             (Duration::from_millis(80)..=begin.elapsed())
                 .contains(&network.round_trip(&1, &2).unwrap())
         );
+    }
+
+    #[tokio::test]
+    async fn a_refused_connection_stays_open_only_while_it_has_retries() {
+        let server = TcpSocket::new_v4().unwrap();
+        server.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let (network, address) = (Network::default(), server.local_addr().unwrap());
+        let connect = async |count| {
+            let retries = ConnectRetries { count, backoff: REFUSED_PAUSE };
+            let port = network.open_with_retries(&1, &2, address, retries).await.unwrap();
+            TcpStream::connect(("127.0.0.1", port)).await.unwrap()
+        };
+        assert!(matches!(connect(2).await.read(&mut [0]).await, Ok(0) | Err(_)));
+        network.reset();
+
+        let mut near = connect(10_000).await;
+        assert!(tokio::time::timeout(SOON, near.read(&mut [0])).await.is_err(), "it was closed");
+        let (mut far, _) = server.listen(1).unwrap().accept().await.unwrap();
+        assert!(arrives(&mut near, &mut far).await);
     }
 
     #[tokio::test]

@@ -5,14 +5,19 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use crate::disk::BadDisk;
-use crate::network::Network;
-use crate::state::{Server, ServerId};
+use crate::network::{ConnectRetries, Network};
+use crate::state::{Role, Server, ServerId, zookeeper_ports};
 
 const ROUTES: &str = "routes";
+/// A ZooKeeper leader opens its quorum port only after the election, so its followers retry like this. If a follower's
+/// connection is closed instead, it starts another election, while the leader waits for it for `initLimit` ticks.
+const QUORUM_PORT_RETRIES: ConnectRetries =
+    ConnectRetries { count: 4, backoff: Duration::from_millis(100) };
 
 /// The wall clock of a server that was started with the library.
 #[derive(Clone, Debug)]
@@ -53,6 +58,13 @@ pub(crate) fn variables(
     all
 }
 
+fn connect_retries(server: &Server, port: u16) -> ConnectRetries {
+    match (server.id.role == Role::ZooKeeper).then(|| zookeeper_ports(server.port)) {
+        Some([_, quorum_port, _]) if port == quorum_port => QUORUM_PORT_RETRIES,
+        _ => ConnectRetries::default(),
+    }
+}
+
 /// Routes each server's connections to every port of the others through `network`, from its next start.
 pub(crate) async fn write_routes(
     network: &Network<ServerId>,
@@ -63,7 +75,8 @@ pub(crate) async fn write_routes(
         let mut routes = String::new();
         for to in servers.iter().filter(|to| to.id != from.id) {
             for port in to.ports() {
-                let proxy = network.open(&from.id, &to.id, ([127, 0, 0, 1], port).into()).await;
+                let (address, retries) = (([127, 0, 0, 1], port).into(), connect_retries(to, port));
+                let proxy = network.open_with_retries(&from.id, &to.id, address, retries).await;
                 let proxy = proxy.with_context(|| format!("cannot start a proxy for {}", to.id))?;
                 routes += &format!("{port} {proxy}\n");
             }
