@@ -125,6 +125,27 @@ impl StrayEntry {
         ))
     }
 
+    /// Adds the topic id and the offsets if the files were unreadable when the entry was created,
+    /// and are readable now.
+    fn completed(&self) -> Option<Self> {
+        let may_be_unread = self.is_held || self.stray.reason != Reason::Unassigned;
+        let summary = (self.stray.size_bytes == 0 && may_be_unread)
+            .then(|| Summary::read(&self.path).ok().filter(|it| it.size_bytes > 0))
+            .flatten();
+        let topic_id =
+            self.stray.topic_id.or_else(|| partition_log::topic_id_of(&self.path).ok()?);
+        if summary.is_none() && topic_id == self.stray.topic_id {
+            return None;
+        }
+        let mut stray = Stray { topic_id, ..self.stray.clone() };
+        if let Some(Summary { start_offset, end_offset, last_epoch, size_bytes, .. }) = summary {
+            let start_offset = start_offset.max(stray.start_offset);
+            stray = Stray { start_offset, end_offset, last_epoch, size_bytes, ..stray };
+        }
+        let is_held = self.is_held || summary.is_some_and(|it| it.is_held);
+        Some(Self { stray, is_held, ..self.clone() })
+    }
+
     /// Whether the stray holds only the end of a log.
     pub fn is_suffix(&self) -> bool {
         self.previous_epoch.is_some()
@@ -171,7 +192,18 @@ impl StrayStore {
     /// Lists the strays, except those that were removed by hand.
     pub fn list(&self) -> Vec<Stray> {
         let all = self.filter_map(|entry| Some(entry.clone()));
-        all.into_iter().filter(|it| it.path.exists()).map(|it| it.stray).collect()
+        all.into_iter().filter(|it| it.path.exists()).map(|it| self.complete(it)).collect()
+    }
+
+    fn complete(&self, entry: StrayEntry) -> Stray {
+        let Some(completed) = entry.completed() else { return entry.stray };
+        let mut entries = self.lock();
+        // The files were read without the lock, so the entry may have changed.
+        if entries.get(&entry.stray.id()).is_some_and(|it| it.stray == entry.stray) {
+            entries.remove(&entry.stray.id());
+            entries.insert(completed.stray.id(), completed.clone());
+        }
+        completed.stray
     }
 
     /// Whether a stray with records would become this partition's log if its topic were restored.
