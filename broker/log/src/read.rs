@@ -449,7 +449,8 @@ impl Extent {
     }
 
     fn corrupt(&self, position: u32, offset: i64, error: BatchError) -> ReadError {
-        let path = self.file.path().to_owned();
+        // The requested offset may belong to an earlier segment, which compaction has emptied.
+        let (path, offset) = (self.file.path().to_owned(), offset.max(self.offsets.start));
         ReadError::Corrupt { path, position: position.into(), offset, error }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mutants::RecoveryPath;
-use records::{BatchError, HEADER_BYTES, batches};
+use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
 use crate::abort_index::AbortedTransaction;
 use crate::cleaner::{CleanError, Cleaned};
@@ -148,6 +148,8 @@ impl Log {
         }
         if replacement.is_complete {
             self.check_removal(&source, range, &replacement, copy.compaction)?;
+        } else if stored_start(&source, range, replacement.batches.len())? == replacement.batches {
+            return Err(RepairError::Incomplete(replacement.offsets.end));
         }
         if !needed.is_empty() {
             self.adopt_compaction(range, copy.compaction)?;
@@ -165,11 +167,15 @@ impl Log {
         self.plan_rewrite(index, range, replacement, now_ms)
     }
 
-    /// The batch of `copy` with which the corrupt bytes of `range` begin, if any. Unlike the copy for
-    /// a repair, this one may start anywhere.
+    /// The batches with which the corrupt bytes of `range` begin, if `copy` reveals them. Unlike the
+    /// copy for a repair, this one may start anywhere.
     pub fn recognize(&self, range: &CorruptRange, copy: &RangeCopy) -> Option<RangeCopy> {
         let index = self.segment_index(range.segment);
         let file = self.segments[index].log(&self.home).ok()?;
+        let stored = stored_start(&file, range, REPAIR_BYTES_MAX).ok()?;
+        if let Some(batches) = with_second_corrected(&stored, range, &copy.batches) {
+            return Some(RangeCopy { batches, ..*copy });
+        }
         // Compaction may have emptied it here, but keeps the last batch of a segment.
         let is_last_batch = self.is_contiguous(index)
             && range.bytes.end == self.segments[index].size
@@ -242,11 +248,17 @@ impl Log {
         let is_compacted = !range.offsets.is_empty() && other.compacted > range.offsets.start;
         let is_trimmed = range.offsets.start < self.log_start_offset;
         // Without its true offset, the batch with the corrupt one may be among those that are gone.
-        // And compaction changes the CRC of a batch that it filters, on either replica.
-        let is_filtered =
-            !range.offsets.is_empty() && self.compaction_offsets().compacted > range.segment;
+        // And compaction changes the CRC of a batch that it filters, on either replica. A repair
+        // lowers the compacted offset, so the batches themselves count as evidence too.
+        let valid = valid_batches(file.clone(), range.bytes.clone())?;
+        let shows_filtering = |it: BatchHeader| {
+            it.delete_horizon_ms().is_some() || it.records_count <= it.last_offset_delta
+        };
+        let is_filtered = !range.offsets.is_empty()
+            && (self.compaction_offsets().compacted > range.segment
+                || valid.iter().copied().chain(replaced()).any(shows_filtering));
         let mut may_lack_one = is_compacted || is_trimmed || is_filtered;
-        for header in valid_batches(file.clone(), range.bytes.clone())? {
+        for header in valid {
             let is_gone = range.offsets.contains(&header.base_offset)
                 && (is_compacted || header.next_offset() <= self.log_start_offset);
             // A filtered batch keeps its offsets.
@@ -362,6 +374,34 @@ impl Log {
     }
 }
 
+/// The first bytes of a range, as far as the file has them.
+fn stored_start(
+    file: &DiskFile,
+    range: &CorruptRange,
+    bytes_max: usize,
+) -> Result<Bytes, StorageError> {
+    let start = u64::from(range.bytes.start);
+    let len = file.len()?.saturating_sub(start).min(bytes_max.min(range.bytes.len()) as u64);
+    file.read_at(start, len as usize)
+}
+
+/// Corrects a range of two batches with valid CRCs whose base offsets contradict each other, if
+/// `copy` shows that the second one is wrong. The first one then needs no copy.
+fn with_second_corrected(stored: &[u8], range: &CorruptRange, copy: &[u8]) -> Option<Bytes> {
+    let mut own = batches(stored).map_while(Result::ok);
+    let ((first_at, first), (second_at, second)) = (own.next()?, own.next()?);
+    first.check_crc(&stored[first_at.clone()]).ok()?;
+    let mut same = batches(copy).map_while(Result::ok).filter(|(_, header)| {
+        header.crc == second.crc && range.offsets.contains(&header.base_offset)
+    });
+    let (at, correct) = same.next()?;
+    let is_unique = first.crc != second.crc && same.next().is_none();
+    let is_contradicted = second.base_offset < first.next_offset();
+    let is_resolved = first.next_offset() <= correct.base_offset;
+    (second_at.end == range.bytes.len() && is_unique && is_contradicted && is_resolved)
+        .then(|| [&stored[first_at], &copy[at]].concat().into())
+}
+
 /// The first batches of `copy`, as far as the corrupt bytes of a range begin with them. A batch is
 /// recognized by any part that has survived: its base offset and length, its CRC, or the rest.
 fn recognized_start(
@@ -369,9 +409,7 @@ fn recognized_start(
     range: &CorruptRange,
     copy: &Bytes,
 ) -> Result<Option<Bytes>, StorageError> {
-    let start = u64::from(range.bytes.start);
-    let len = file.len()?.saturating_sub(start).min(copy.len().min(range.bytes.len()) as u64);
-    let stored = file.read_at(start, len as usize)?;
+    let stored = stored_start(file, range, copy.len())?;
     let is_recognized = |at: &Range<usize>| {
         let Some((ours, theirs)) = stored.get(at.clone()).zip(copy.get(at.clone())) else {
             return false;
@@ -381,7 +419,7 @@ fn recognized_start(
     let all = batches(copy).map_while(Result::ok).map(|(at, _)| at);
     let end = all.take_while(is_recognized).last().map(|at| at.end);
     // A part that is stored already would repair nothing, and the next attempt would find it again.
-    let end = end.filter(|end| *end == copy.len() || stored[..*end] != copy[..*end]);
+    let end = end.filter(|end| *end == range.bytes.len() || stored[..*end] != copy[..*end]);
     Ok(end.map(|end| copy.slice(..end)))
 }
 

@@ -83,7 +83,7 @@ fn read_log(
         Ok(chunks) => Ok(RangeCopy { batches: chunks.concat().into(), compaction }),
         Err(ReadError::OffsetOutOfRange { .. }) => Err(ReplicaError::OffsetOutOfRange),
         Err(ReadError::Storage(error)) => Err(ReplicaError::Storage(error.to_string())),
-        Err(error @ ReadError::Corrupt { .. }) => {
+        Err(error @ ReadError::Corrupt { offset, .. }) => {
             partition.suspect(offset);
             Err(ReplicaError::Corrupt(error.to_string()))
         }
