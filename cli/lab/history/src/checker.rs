@@ -13,7 +13,7 @@ use super::{Action, FinalRead, History, Key, Missing, Operation, Outcome, Step, 
 /// Checks a history. Linear in its records, apart from one sort of the distinct ones.
 pub fn check(history: &History, final_read: FinalRead) -> Verdict {
     let mut verdict = Verdict::new();
-    let keys = versions(history, &mut verdict);
+    let keys = versions(history, final_read, &mut verdict);
     count(history, &keys, &mut verdict);
     find_lost(history, &keys, final_read, &mut verdict);
     find_impossible_reads(history, &keys, &mut verdict);

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::{Action, History, Key, Operation, Outcome, Value, Verdict};
+use super::{Action, FinalRead, History, Key, Operation, Outcome, Value, Verdict};
 
 /// What is known about one value of one key.
 #[derive(Debug, Clone, Copy, Default)]
@@ -39,6 +39,8 @@ pub(super) struct KeyVersions {
     /// What is known about each place.
     pub slots: Vec<Slot>,
     evidence: Vec<(i64, Value)>,
+    /// How many entries of `evidence` come from polls. They are the first, and sorted.
+    polled: usize,
 }
 
 /// One offset of a key.
@@ -73,6 +75,21 @@ impl KeyVersions {
             self.evidence.push((offset, value));
         }
         version
+    }
+
+    fn end_polls(&mut self) {
+        self.evidence.sort_unstable();
+        self.polled = self.evidence.len();
+    }
+
+    /// Where the value was read, if the reads rule out a second copy at its acknowledged `offset`.
+    /// `was_reached` says that the final read would have returned a record at that offset.
+    fn read_elsewhere(&self, offset: i64, value: Value, was_reached: bool) -> Option<i64> {
+        let version = self.values.get(&value).filter(|it| it.reader.is_some())?;
+        let read = version.offset.filter(|it| *it != offset)?;
+        let polled = &self.evidence[..self.polled];
+        let is_known = was_reached || polled.binary_search_by_key(&offset, |it| it.0).is_ok();
+        (is_known && polled.binary_search(&(offset, value)).is_err()).then_some(read)
     }
 
     fn sort(&mut self, name: &str, verdict: &mut Verdict) {
@@ -114,7 +131,11 @@ impl KeyVersions {
 }
 
 /// Builds the version order of every key, and adds the anomalies found on the way to the verdict.
-pub(super) fn versions(history: &History, verdict: &mut Verdict) -> Vec<KeyVersions> {
+pub(super) fn versions(
+    history: &History,
+    final_read: FinalRead,
+    verdict: &mut Verdict,
+) -> Vec<KeyVersions> {
     let mut keys: Vec<KeyVersions> = Vec::new();
     keys.resize_with(history.key_count(), KeyVersions::default);
     let last_reader = last_reader(history);
@@ -133,13 +154,21 @@ pub(super) fn versions(history: &History, verdict: &mut Verdict) -> Vec<KeyVersi
             }
         }
     }
+    keys.iter_mut().for_each(KeyVersions::end_polls);
+    let log_starts = history.log_starts();
     for operation in history.operations() {
         if !committed(operation, &keys) {
             continue;
         }
         for send in operation.sends() {
-            if let Some(offset) = send.offset {
-                keys[send.key as usize].saw(offset, send.value);
+            let (Some(offset), key) = (send.offset, send.key as usize) else { continue };
+            let was_reached = final_read == FinalRead::Complete && log_starts[key] <= offset;
+            match keys[key].read_elsewhere(offset, send.value, was_reached) {
+                Some(read) => verdict.inconsistent.add(|| {
+                    let (name, value) = (history.name(send.key), send.value);
+                    format!("{name}: value {value} was acknowledged at offset {offset}, but is at offset {read}")
+                }),
+                None => _ = keys[key].saw(offset, send.value),
             }
         }
     }

@@ -288,7 +288,7 @@ const FAULTS: [(&str, Plant, Found); 13] = [
     ("reorder", reorder, |verdict| verdict.reordered.count),
     ("invent", invent, |verdict| verdict.phantom.count),
     ("misplace", misplace, |verdict| verdict.lost.count.min(verdict.phantom.count)),
-    ("lie about the offset", lie_about_the_offset, |verdict| verdict.duplicated.count),
+    ("lie about the offset", lie_about_the_offset, |verdict| verdict.inconsistent.count),
 ];
 
 #[test]
@@ -322,7 +322,7 @@ fn most_planted_faults_are_found_without_a_final_read_too() {
 
 #[test]
 fn these_anomalies_give_their_findings_and_no_others() {
-    let cases: [(Plant, &[&str]); 17] = [
+    let cases: [(Plant, &[&str]); 18] = [
         (lose, &["lost"]),
         (lose_the_tail, &["lost"]),
         (lose_what_was_read, &["lost"]),
@@ -330,6 +330,8 @@ fn these_anomalies_give_their_findings_and_no_others() {
         (|history, random| skip_in(READERS - 1, history, random), &["skipped"]),
         (read_again, &["reordered"]),
         (reorder, &["reordered"]),
+        (swap, &["inconsistent"]),
+        (lie_about_the_offset, &["inconsistent"]),
         (abort, &["aborted_read"]),
         (append_a_phantom, &["phantom"]),
         (|history, random| hand_over(history, random, 1), &["skipped"]),
@@ -337,8 +339,6 @@ fn these_anomalies_give_their_findings_and_no_others() {
         // These inject two anomalies.
         (replace, &["lost", "inconsistent"]),
         (misplace, &["lost", "phantom"]),
-        // The acknowledged offset of a value counts as a second copy.
-        (swap, &["duplicated", "inconsistent"]),
         // These are legal.
         (|history, random| hand_over(history, random, 0), &[]),
         (|history, random| hand_over(history, random, -1), &[]),
