@@ -19,6 +19,7 @@
 mod ask;
 mod broker;
 mod change;
+mod events;
 mod flow;
 mod guard;
 mod headline;

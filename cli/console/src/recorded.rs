@@ -2,22 +2,24 @@
 //!
 //! Polling the metadata misses an outage that ends between two polls. The recorder keeps it, with its time and cause.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use client::words::{count, duration};
-use recorder::{BrokerFailure, Cursor, Event, Page};
+use recorder::{BrokerFailure, Cause, Cursor, Event, Page};
+
+use crate::events::{self, Change, Source};
 
 /// The number of controller processes whose cursors are kept.
 const CURSORS_MAX: usize = 16;
 
-/// The time, whether it is a failure, and the text.
-pub(crate) type Line = (u64, bool, String);
+pub(crate) type Line = (Source, events::Event);
 
 #[derive(Debug, Default)]
 pub(crate) struct Recorded {
     /// The latest first. A controller that becomes active again returns events that were already read.
     cursors: VecDeque<Cursor>,
     failures: BTreeMap<i32, BrokerFailure>,
+    shutting_down: BTreeSet<i32>,
     fenced_at_ms: BTreeMap<i32, u64>,
 }
 
@@ -33,15 +35,15 @@ impl Recorded {
         self.cursors.truncate(CURSORS_MAX);
         let mut lines = Vec::new();
         if page.overflowed && known == Some(0) {
-            lines.push((now_ms, true, format!("Some events of controller {controller} were lost")));
+            let text = format!("Some events of controller {controller} were lost");
+            lines.push((Source::Only, events::Event { at_ms: now_ms, text, bad: true }));
         }
         for entry in page.events.into_iter().filter(|it| read < it.sequence) {
             let at_ms =
                 now_ms.saturating_sub(page.uptime_us.saturating_sub(entry.uptime_us) / 1000);
-            lines.extend(
-                self.describe(at_ms, controller, &entry.event)
-                    .map(|(bad, text)| (at_ms, bad, text)),
-            );
+            lines.extend(self.describe(at_ms, controller, &entry.event).map(|(bad, text)| {
+                (source_of(controller, &entry.event), events::Event { at_ms, text, bad })
+            }));
         }
         lines
     }
@@ -52,13 +54,21 @@ impl Recorded {
                 self.failures.insert(broker, cause);
                 return None;
             }
+            Event::Requested { cause: Cause::ControlledShutdown { broker } } => {
+                self.shutting_down.insert(broker);
+                return None;
+            }
             Event::BrokerFenced { broker } => {
                 self.fenced_at_ms.insert(broker, at_ms);
                 let cause = self.failures.remove(&broker).map(|it| format!(": {it}"));
-                (true, format!("Broker {broker} lost{}", cause.unwrap_or_default()))
+                match self.shutting_down.remove(&broker) && cause.is_none() {
+                    true => (false, format!("Broker {broker} shut down")),
+                    false => (true, format!("Broker {broker} lost{}", cause.unwrap_or_default())),
+                }
             }
             Event::BrokerUnfenced { broker } => {
                 self.failures.remove(&broker);
+                self.shutting_down.remove(&broker);
                 let away =
                     self.fenced_at_ms.remove(&broker).map(|it| duration(at_ms.saturating_sub(it)));
                 let what = away.map_or("joined".into(), |it| format!("is back after {it}"));
@@ -83,6 +93,16 @@ impl Recorded {
     }
 }
 
+fn source_of(controller: i32, event: &Event) -> Source {
+    Source::Recorded(match *event {
+        Event::BrokerFenced { broker } => Change::BrokerLeft(broker),
+        Event::BrokerUnfenced { broker } => Change::BrokerJoined(broker),
+        Event::LeadersMoved { .. } => Change::Leaders,
+        Event::Loaded { .. } => Change::ControllerElected(controller),
+        _ => return Source::Only,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use recorder::Entry;
@@ -95,6 +115,8 @@ mod tests {
             Event::BrokerFailed { broker: 2, cause: BrokerFailure::ProcessExited },
             Event::BrokerFenced { broker: 2 },
             Event::BrokerUnfenced { broker: 2 },
+            Event::Requested { cause: Cause::ControlledShutdown { broker: 3 } },
+            Event::BrokerFenced { broker: 3 },
         ];
         let entry = |(sequence, event)| Entry {
             sequence,
@@ -103,7 +125,7 @@ mod tests {
             event,
         };
         let page = Page {
-            next: Cursor { process: 7, after: 3 },
+            next: Cursor { process: 7, after: 5 },
             uptime_us: 10_000_000,
             events: (1..).zip(events).map(entry).collect(),
             ..Page::default()
@@ -112,8 +134,10 @@ mod tests {
         let expected = [
             (41_000, true, "Broker 2 lost: its process has exited".to_owned()),
             (41_500, false, "Broker 2 is back after 500 ms".to_owned()),
+            (42_500, false, "Broker 3 shut down".to_owned()),
         ];
-        assert_eq!(recorded.read(50_000, 101, page.clone()), expected);
+        let lines = recorded.read(50_000, 101, page.clone()).into_iter();
+        assert_eq!(Vec::from_iter(lines.map(|(_, it)| (it.at_ms, it.bad, it.text))), expected);
         recorded.read(51_000, 102, Page::default());
         assert_eq!(recorded.read(52_000, 101, page), []);
     }

@@ -7,11 +7,12 @@ use cluster::Status;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::events::Event;
 use crate::flow::Progress;
 use crate::headline::{Headline, headlines};
 use crate::layout::Partition;
 use crate::outage::{Outage, Step};
-use crate::watch::{BrokerState, ControllerState, Event, Group, Watch};
+use crate::watch::{BrokerState, ControllerState, Group, Watch};
 
 /// Display limits. Anything beyond them is only counted.
 const MAP_PARTITIONS_MAX: usize = 240;

@@ -9,14 +9,12 @@ use cluster::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::events::{Change, Event, EventList, Source};
 use crate::flow::{Flow, Progress, STEPS_MAX};
 use crate::layout::{Layout, TopicPartition};
 use crate::outage::Outage;
 use crate::recorded::Recorded;
 
-const EVENTS_MAX: usize = 200;
-/// If the recorder cannot be read for this long, failovers are listed as polling finds them.
-const RECORDER_TIMEOUT_MS: u64 = 10_000;
 /// How long an outage stays visible after it has ended.
 const REMEMBERED_MS: u64 = 60_000;
 /// Leadership that a broker lost this shortly before it went down counts towards the same outage: the metadata may show
@@ -88,17 +86,6 @@ pub(crate) struct Switching {
     pub problem: Option<String>,
 }
 
-/// An entry in the console's event list.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Event {
-    /// Milliseconds since 1970.
-    pub at_ms: u64,
-    /// A sentence without a full stop.
-    pub text: String,
-    /// Whether it reports a failure.
-    pub bad: bool,
-}
-
 /// One sample of the produce and consume rates, in records per second.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rates {
@@ -152,11 +139,8 @@ pub(crate) struct Watch {
     pub outages: BTreeMap<i32, Outage>,
     /// Each partition's previous leader, and when it lost leadership.
     led_before: BTreeMap<TopicPartition, (i32, u64)>,
-    /// The newest first.
-    pub events: VecDeque<Event>,
+    pub events: EventList,
     pub recorded: Recorded,
-    /// When the recorder was last read.
-    recorded_at_ms: Option<u64>,
 }
 
 impl Watch {
@@ -192,10 +176,9 @@ impl Watch {
             }
             Observation::Status(status) => self.hear_status(now_ms, status),
             Observation::Events(controller, page) => {
-                self.recorded_at_ms = Some(now_ms);
                 let lines = self.recorded.read(now_ms, controller, page);
                 let is_new = !lines.is_empty();
-                lines.into_iter().for_each(|(at_ms, bad, text)| self.tell(at_ms, bad, text));
+                lines.into_iter().for_each(|(source, event)| self.events.add(source, event));
                 is_new
             }
         }
@@ -233,16 +216,11 @@ impl Watch {
     }
 
     fn tell(&mut self, at_ms: u64, bad: bool, text: impl Into<String>) {
-        let index = self.events.partition_point(|it| at_ms < it.at_ms);
-        self.events.insert(index, Event { at_ms, text: text.into(), bad });
-        self.events.truncate(EVENTS_MAX);
+        self.events.add(Source::Only, Event { at_ms, text: text.into(), bad });
     }
 
-    /// Lists a change that polling found, unless the recorder reports such changes.
-    fn tell_polled(&mut self, now_ms: u64, bad: bool, text: String) {
-        if self.recorded_at_ms.is_none_or(|it| it + RECORDER_TIMEOUT_MS < now_ms) {
-            self.tell(now_ms, bad, text);
-        }
+    fn tell_polled(&mut self, change: Change, at_ms: u64, bad: bool, text: String) {
+        self.events.add(Source::Polled(change), Event { at_ms, text, bad });
     }
 
     fn lose(&mut self, now_ms: u64, broker: i32) {
@@ -254,7 +232,12 @@ impl Watch {
                 led => format!("; it was the leader of {}", count(led, "partition")),
             };
             self.outages.insert(broker, outage);
-            self.tell_polled(now_ms, true, format!("Broker {broker} lost{led}"));
+            self.tell_polled(
+                Change::BrokerLeft(broker),
+                now_ms,
+                true,
+                format!("Broker {broker} lost{led}"),
+            );
         }
     }
 
@@ -309,7 +292,12 @@ impl Watch {
         }
         for broker in new.brokers.keys().filter(|id| !old.brokers.contains_key(id)) {
             if !self.outages.contains_key(broker) {
-                self.tell_polled(now_ms, false, format!("Broker {broker} joined"));
+                self.tell_polled(
+                    Change::BrokerJoined(*broker),
+                    now_ms,
+                    false,
+                    format!("Broker {broker} joined"),
+                );
             }
         }
         for (name, topic) in new.topics.iter().filter(|(name, _)| !old.topics.contains_key(*name)) {
@@ -342,6 +330,7 @@ impl Watch {
         if orphans > 0 {
             let have = if orphans == 1 { "has" } else { "have" };
             self.tell_polled(
+                Change::Leaders,
                 now_ms,
                 true,
                 format!("{} {have} no leader", count(orphans, "partition")),
@@ -353,7 +342,12 @@ impl Watch {
 
             let partitions = count(moved, "partition");
             let from = from.map(|it| format!(" from broker {it}")).unwrap_or_default();
-            self.tell_polled(now_ms, false, format!("{leaders} took over {partitions}{from}"));
+            self.tell_polled(
+                Change::Leaders,
+                now_ms,
+                false,
+                format!("{leaders} took over {partitions}{from}"),
+            );
         }
     }
 
@@ -368,13 +362,15 @@ impl Watch {
             let (broker, away) = (outage.broker, now_ms.saturating_sub(outage.at_ms));
             if !was_back && outage.back_ms.is_some() {
                 let away = client::words::duration(away);
-                returns.push(format!("Broker {broker} is back after {away}"));
+                returns.push((broker, format!("Broker {broker} is back after {away}")));
             }
             if outage.in_sync_ms.is_some() {
                 news.push(format!("All replicas on broker {broker} are in sync again"));
             }
         }
-        returns.into_iter().for_each(|text| self.tell_polled(now_ms, false, text));
+        returns.into_iter().for_each(|(broker, text)| {
+            self.tell_polled(Change::BrokerJoined(broker), now_ms, false, text)
+        });
         news.into_iter().for_each(|text| self.tell(now_ms, false, text));
     }
 
@@ -480,7 +476,12 @@ impl Watch {
                 self.tell(now_ms, true, format!("Controller {before} is no longer active"));
             }
             (before, Some(now)) if before != Some(now) => {
-                self.tell_polled(now_ms, false, format!("Controller {now} is active"));
+                self.tell_polled(
+                    Change::ControllerElected(now),
+                    now_ms,
+                    false,
+                    format!("Controller {now} is active"),
+                );
             }
             _ => {}
         }

@@ -1,0 +1,107 @@
+//! The console's event list, which merges recorded events with the changes that polling finds.
+//!
+//! A recorded event has the exact time and the cause, but is lost if its controller fails before the
+//! next read. So a polled change is listed until the matching recorded event arrives.
+
+use std::collections::VecDeque;
+
+use serde::Serialize;
+
+const EVENTS_MAX: usize = 200;
+/// The two reports of one change may be apart by a session timeout, or by the interval of the polls.
+const SAME_CHANGE_MS: u64 = 30_000;
+
+/// An entry in the console's event list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Event {
+    /// Milliseconds since 1970.
+    pub at_ms: u64,
+    /// A sentence without a full stop.
+    pub text: String,
+    /// Whether it reports a failure.
+    pub bad: bool,
+}
+
+/// A change that both sources report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    BrokerLeft(i32),
+    BrokerJoined(i32),
+    ControllerElected(i32),
+    /// The sources group the partitions differently, so these reports do not come in pairs.
+    Leaders,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Polled(Change),
+    Recorded(Change),
+    /// No second report is expected.
+    Only,
+}
+
+/// The newest first.
+#[derive(Debug, Default)]
+pub(crate) struct EventList(VecDeque<(Source, Event)>);
+
+impl EventList {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> {
+        self.0.iter().map(|(_, event)| event)
+    }
+
+    pub(crate) fn add(&mut self, mut source: Source, event: Event) {
+        match source {
+            Source::Polled(change) => {
+                if let Some(index) = self.nearest(Source::Recorded(change), event.at_ms) {
+                    if change != Change::Leaders {
+                        self.0[index].0 = Source::Only;
+                    }
+                    return;
+                }
+            }
+            Source::Recorded(change) => {
+                while let Some(index) = self.nearest(Source::Polled(change), event.at_ms) {
+                    self.0.remove(index);
+                    if change != Change::Leaders {
+                        source = Source::Only;
+                        break;
+                    }
+                }
+            }
+            Source::Only => {}
+        }
+        let index = self.0.partition_point(|(_, it)| event.at_ms < it.at_ms);
+        self.0.insert(index, (source, event));
+        self.0.truncate(EVENTS_MAX);
+    }
+
+    fn nearest(&self, source: Source, at_ms: u64) -> Option<usize> {
+        let matching = self.0.iter().enumerate().filter(|(_, it)| it.0 == source);
+        let (distance, index) =
+            matching.map(|(index, it)| (it.1.at_ms.abs_diff(at_ms), index)).min()?;
+        (distance <= SAME_CHANGE_MS).then_some(index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Source::{Polled, Recorded};
+    use super::*;
+
+    #[test]
+    fn each_outage_is_listed_once_even_if_only_one_source_reports_it() {
+        let (left, mut list) = (Change::BrokerLeft(1), EventList::default());
+        let reports = [
+            (Polled(left), 1010),
+            (Recorded(left), 1000),
+            (Recorded(left), 2000),
+            (Polled(left), 2010),
+            (Polled(left), 3010),
+            (Recorded(Change::BrokerLeft(2)), 4000),
+        ];
+        for (source, at_ms) in reports {
+            list.add(source, Event { at_ms, text: String::new(), bad: true });
+        }
+        assert_eq!(Vec::from_iter(list.iter().map(|it| it.at_ms)), [4000, 3010, 2000, 1000]);
+    }
+}
