@@ -175,6 +175,7 @@ if-selected = tests=$$($(CARGO_NEXTEST) list $(DEV_FLAGS) --test end_to_end --ru
 soak-tests: build-test-programs build-tests tools-test
 	go -C tests/go/secure-client mod download
 	go -C docs/examples/go mod download
+	go -C tests/applications/go mod download
 	$(call if-selected,test(rolling_upgrade::soak_),tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR))
 	$(call if-selected,test(lower_level::),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'

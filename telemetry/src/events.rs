@@ -18,8 +18,7 @@ pub(crate) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    pub(crate) const USAGE: &'static str =
-        "the parameters are process=NUMBER, after=NUMBER and topic=NAME\n";
+    pub(crate) const USAGE: &'static str = "the parameters are process=NUMBER with after=NUMBER, and topic=NAME without percent-encoding\n";
 
     /// No character of a topic name needs percent-encoding.
     pub(crate) fn parse(text: &'a str) -> Option<Self> {
@@ -28,11 +27,12 @@ impl<'a> Query<'a> {
             match parameter.split_once('=')? {
                 ("process", value) => query.cursor.process = value.parse().ok()?,
                 ("after", value) => query.cursor.after = value.parse().ok()?,
-                ("topic", value) => query.topic = Some(value),
+                ("topic", value) if !value.contains('%') => query.topic = Some(value),
                 _ => return None,
             }
         }
-        Some(query)
+        // Sequence numbers start again with each process.
+        Some(query).filter(|it| it.cursor.after == 0 || it.cursor.process != 0)
     }
 }
 
@@ -103,5 +103,6 @@ mod tests {
         assert_eq!(Query::parse("process=7&after=2&topic=a"), Some(expected));
         assert_eq!(Query::parse(""), Some(Query::default()));
         assert_eq!(["after=-1", "after", "since=1"].map(Query::parse), [None, None, None]);
+        assert_eq!(["after=1", "topic=a%2Db"].map(Query::parse), [None, None]);
     }
 }

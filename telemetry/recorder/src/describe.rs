@@ -9,6 +9,7 @@ impl Display for Event {
         let vote = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
         match self {
             Self::Started => write!(f, "started"),
+            Self::Resumed => write!(f, "was resumed"),
             Self::ZookeeperConnected => write!(f, "opened a ZooKeeper session"),
             Self::ZookeeperSessionEnded => write!(f, "lost its ZooKeeper session"),
             Self::ElectionStarted { cause } => write!(f, "started an election: {cause}"),

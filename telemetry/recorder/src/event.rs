@@ -107,6 +107,8 @@ pub enum Cause {
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     Started,
+    /// The lab adds this to its recording when it ends a pause. No server records it.
+    Resumed,
 
     ZookeeperConnected,
     ZookeeperSessionEnded,

@@ -2,7 +2,7 @@
 
 use recorder::Event;
 
-use crate::control::{Commit, add_election};
+use crate::control::{Commit, add_downtime, add_election};
 use crate::path::{Builder, Outage, Path, Phase};
 use crate::recording::{CLOCK_ERROR_US, Recorded, of_server};
 
@@ -16,22 +16,26 @@ pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
     // The response just before the stall may seem to lie within it.
     let mut completed = completed.filter(|(it, ..)| outage.from_us + CLOCK_ERROR_US < it.at_us);
     let Some((response, position, took_us)) = completed.next() else { return path.finish() };
-    let has_election = add_election(&mut path, events, position.epoch, response.at_us);
+    let commit = events.iter().filter_map(Commit::of).find(|it| it.position == position);
+    let mut was_unavailable = add_election(&mut path, events, position.epoch, response.at_us);
+    if let Some(Commit { recorded, .. }) = commit {
+        was_unavailable |= add_downtime(&mut path, events, recorded.server, recorded.at_us);
+    }
     let mut own = of_server(events, response.server, response.at_us);
     if let Some(connected) = own.rfind(|it| it.event == Event::ControllerConnected) {
-        let phase = if has_election { Phase::Publish } else { Phase::Unexplained };
+        let phase = if was_unavailable { Phase::Publish } else { Phase::Unexplained };
         path.until(
             phase,
             connected,
-            &["broker.heartbeat.interval.ms"][..usize::from(has_election)],
+            &["broker.heartbeat.interval.ms"][..usize::from(was_unavailable)],
         );
     }
     path.skip_unrelated();
-    // Without an election, the events do not show why earlier requests failed.
-    let phase = if has_election { Phase::Client } else { Phase::Unexplained };
+    // If the controller was available, the events do not show why earlier requests failed.
+    let phase = if was_unavailable { Phase::Client } else { Phase::Unexplained };
     let received = "received the request that succeeded";
     path.step(phase, response.at_us.saturating_sub(took_us), &response.server, &received, &[]);
-    if let Some(commit) = events.iter().filter_map(Commit::of).find(|it| it.position == position) {
+    if let Some(commit) = commit {
         commit.add_to(&mut path, events);
         path.until(Phase::Publish, response, &[]);
     }

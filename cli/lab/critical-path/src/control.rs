@@ -69,7 +69,9 @@ pub(crate) fn add_election(
             {
                 path.until(Phase::Commit, it, &[]);
             }
-            Event::Started if is_own || is_voter(it.server) => path.until(Phase::Downtime, it, &[]),
+            Event::Started | Event::Resumed if is_own || is_voter(it.server) => {
+                path.until(Phase::Downtime, it, &[])
+            }
             Event::ZookeeperConnected if is_own => path.until(Phase::Downtime, it, &[]),
             Event::ElectionStarted { cause } if is_own && !is_detected => {
                 let is_expiry = *cause == ControllerFailure::ZnodeDeleted;
@@ -100,6 +102,23 @@ pub(crate) fn add_election(
         path.until(Phase::Load, loaded, &[]);
     }
     true
+}
+
+/// Adds the time until a server was back, if it was restarted or paused. Returns whether it was.
+pub(crate) fn add_downtime(
+    path: &mut Builder,
+    events: &[Recorded],
+    server: Server,
+    to_us: u64,
+) -> bool {
+    let mut was_down = false;
+    for it in of_server(events, server, to_us) {
+        if matches!(it.event, Event::Started | Event::Resumed | Event::LogsRecovered { .. }) {
+            path.until(Phase::Downtime, it, &[]);
+            was_down = true;
+        }
+    }
+    was_down
 }
 
 /// The raft election timeout, if that is what led to the first vote. A leadership transfer has no

@@ -177,3 +177,29 @@ fn a_stall_after_the_failover_is_not_attributed_to_it() {
     let path = of_writes(&events, &partition(), outage(92, 125));
     assert_eq!([path.total_us(), path.us(Unexplained)], [33_000; 2]);
 }
+
+#[test]
+fn a_follower_catches_up_only_after_its_downtime() {
+    for back in [Event::Started, Event::Resumed] {
+        let failover = change(200, Cause::Fence { broker: 1 }, &[1, 2], &[2]);
+        let back = vec![(4000, Server::Broker(3), back.clone()), (4500, Server::Broker(1), back)];
+        let rejoined = change(5000, Cause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
+        let path = explain(&[failover, back, rejoined, write(5100)], 5103);
+        assert_eq!([Downtime, IsrRecovery].map(|it| path.us(it) / 1000), [3790, 1000]);
+    }
+}
+
+#[test]
+fn a_paused_controller_is_not_slow_to_detect() {
+    let resumed = || vec![(15, CONTROLLER, Event::Resumed)];
+    let failover = || change(80, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    for election in [Vec::new(), election()] {
+        assert_eq!(explain(&[resumed(), election, failover()], 90).us(Downtime), 15_000);
+    }
+    let request = vec![
+        commit(15, Cause::Other),
+        (21, LEADER, Event::RequestForwarded { position: position(15), took_us: 20_000 }),
+    ];
+    let path = of_admin_requests(&recording(&[resumed(), request]), outage(0, 21));
+    assert_eq!(phases(&path), [(Downtime, 15), (Decide, 1), (Commit, 4), (Publish, 1)]);
+}

@@ -2,7 +2,7 @@
 
 use recorder::{BrokerFailure, Cause, Event, LeaderState, PartitionId, Position};
 
-use crate::control::{Commit, ZOOKEEPER_SESSION, add_election};
+use crate::control::{Commit, ZOOKEEPER_SESSION, add_downtime, add_election};
 use crate::path::{Builder, Outage, Path, Phase};
 use crate::recording::{CLOCK_ERROR_US, Recorded, Server, of_server};
 
@@ -114,6 +114,7 @@ impl<'a> Change<'a> {
             Some((cause, commit)) => {
                 let is_new =
                     add_election(path, events, commit.position.epoch, commit.recorded.at_us);
+                add_downtime(path, events, commit.recorded.server, commit.recorded.at_us);
                 if !(is_new && cause == Cause::Reconcile) {
                     self.add_cause(path, events, &commit, cause);
                 }
@@ -165,10 +166,13 @@ impl<'a> Change<'a> {
             }
             (Cause::ReplicaState { broker }, _) if self.removes(broker) => (Phase::Detect, &[]),
             (Cause::Unfence { .. } | Cause::ReplicaState { .. } | Cause::Recovery, _) => {
-                add_restart(path, events, self.recorded.server, commit.began_us);
+                add_downtime(path, events, self.recorded.server, commit.began_us);
                 (Phase::Downtime, &[])
             }
             (Cause::AlterPartition { .. }, _) if is_expansion => {
+                for id in self.after.isr.iter().filter(|it| !self.before.isr.contains(it)) {
+                    add_downtime(path, events, Server::Broker(*id), commit.began_us);
+                }
                 (Phase::IsrRecovery, &["min.insync.replicas"])
             }
             (Cause::AlterPartition { .. }, _) => {
@@ -185,14 +189,6 @@ impl<'a> Change<'a> {
                 &format!("began to process {cause}"),
                 settings,
             ),
-        }
-    }
-}
-
-fn add_restart(path: &mut Builder, events: &[Recorded], broker: Server, to_us: u64) {
-    for it in of_server(events, broker, to_us) {
-        if matches!(it.event, Event::Started | Event::LogsRecovered { .. }) {
-            path.until(Phase::Downtime, it, &[]);
         }
     }
 }

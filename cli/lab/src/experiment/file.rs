@@ -96,6 +96,9 @@ impl Experiment {
 const PROPERTIES: [&str; 5] =
     ["cluster.set.", "load.topic.", "load.client.", "load.producer.", "load.consumer."];
 
+/// The two ways to give the duration of a fault. Setting one replaces the other.
+const DURATIONS: [&str; 2] = ["for_s", "for_sessions"];
+
 fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experiment, String> {
     for (key, value) in overrides {
         if value == "none" && !key.contains('.') {
@@ -127,6 +130,9 @@ fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experi
 /// Sets a dotted key. In a list of sections such as `[[fault]]`, sets it in each of them.
 fn set(table: &mut Table, key: &str, value: &Value) -> Result<(), String> {
     let Some((section, rest)) = key.split_once('.') else {
+        if DURATIONS.contains(&key) {
+            table.retain(|other, _| !DURATIONS.contains(&other));
+        }
         table.insert(key.to_owned(), value.clone());
         return Ok(());
     };

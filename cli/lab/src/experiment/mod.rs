@@ -230,6 +230,7 @@ impl Experiment {
             ("their cluster configuration", self.cluster != other.cluster),
             ("their topology", self.topology != other.topology),
             ("their workload", self.load != other.load),
+            ("the gap that they measure", self.measure != other.measure),
         ];
         let parts: Vec<&str> =
             parts.into_iter().filter_map(|(what, differs)| differs.then_some(what)).collect();

@@ -108,3 +108,9 @@ fn settings_that_would_make_a_report_wrong_are_rejected_by_name() {
         assert!(error.contains(reason) && !error.contains("hunter2"), "{error}");
     }
 }
+
+#[test]
+fn a_duration_replaces_one_of_the_other_unit() {
+    let experiment = parse("", &[("fault.for_sessions", "2")]).unwrap();
+    assert_eq!(experiment.faults[0].lasts.seconds(3000), 6.0);
+}

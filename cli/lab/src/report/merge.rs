@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::data::{Report, together};
+use super::differences::Difference;
 
 impl Report {
     /// Merges two reports. Systems that appear in both are labelled with the directory of their run.
@@ -17,6 +18,11 @@ impl Report {
         };
         let both: Vec<String> =
             self.systems.iter().map(|it| it.id.clone()).filter(|id| twice(id)).collect();
+        let measures = [&self, &other].into_iter().flat_map(|it| {
+            vec![Some(format!("{:?}", it.measure).to_lowercase()); it.systems.len()]
+        });
+        let measures = (self.measure != other.measure)
+            .then(|| Difference { condition: "Measured gap".into(), values: measures.collect() });
         let mut merged = Self {
             verdict: together([self.verdict, other.verdict].into_iter()),
             experiment: format!("{one} and {two}"),
@@ -50,6 +56,7 @@ impl Report {
         merged.commands.extend(other.commands);
         merged.left_out.extend(other.left_out);
         merged.differences = super::differences::between(&merged.systems);
+        merged.differences.extend(measures);
         merged
     }
 }

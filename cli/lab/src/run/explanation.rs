@@ -6,6 +6,7 @@ use critical_path::{Outage, Path, Phase, Recorded};
 use recorder::PartitionId;
 use serde::{Deserialize, Serialize};
 
+use super::conditions::Conditions;
 use super::cycle::Phases;
 use super::measures::ms;
 use crate::experiment::Measure;
@@ -47,6 +48,18 @@ impl CriticalPath {
             phases_ms: Phase::ALL.map(|it| (it, ms(path.us(it)))).into(),
             steps: path,
         }
+    }
+
+    /// Adds the settings with which the producer itself holds records back to the Client phase.
+    pub(super) fn with_batching(mut self, conditions: &Conditions) -> Self {
+        let linger_ms = conditions.producer.get("linger.ms").and_then(|it| it.parse().ok());
+        let transaction_ms = conditions.workload.get("transaction_ms").map(|it| f64::from(*it));
+        let waits = [("linger.ms", linger_ms), ("transaction_ms", transaction_ms)];
+        let waits = waits.iter().filter(|(_, ms)| *ms > Some(0.0) && self.partition.is_some());
+        for step in self.steps.steps.iter_mut().filter(|it| it.phase == Phase::Client) {
+            step.settings.extend(waits.clone().map(|(name, _)| (*name).to_owned()));
+        }
+        self
     }
 
     /// The total of one phase.

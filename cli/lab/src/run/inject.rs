@@ -45,7 +45,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(super) struct Injected {
     pub what: String,
     pub servers: Vec<ServerId>,
+    /// When the experiment scheduled it. Faults that are due together are injected one by one.
+    pub due_us: u64,
     pub at_us: u64,
+    /// The servers whose pause ended with this fault, and when.
+    pub resumed: Vec<(ServerId, u64)>,
     pub until_us: Option<u64>,
     /// The servers that no other fault affected when this one ended.
     pub restored: Vec<ServerId>,
@@ -145,6 +149,10 @@ impl<'a> Injector<'a> {
             let at_s = at_s + spread_s * self.random.random::<f64>();
             steps.push((begin_us + after(at_s), Step::Break(index)));
         }
+        // Of the faults that are due together, the first in the file goes first.
+        steps.sort_by_key(|(_, Step::Break(index) | Step::Restore { fault: index, .. })| {
+            (faults[*index].during.is_some(), *index)
+        });
         let mut done: Vec<Injected> = Vec::new();
         // Dropping the set cancels the background faults.
         let mut beside: JoinSet<(usize, u64, Result<Completed>)> = JoinSet::new();
@@ -205,7 +213,7 @@ impl<'a> Injector<'a> {
                             steps.push((injected.at_us + lasts, restore));
                         }
                     }
-                    done.push(injected);
+                    done.push(Injected { due_us, ..injected });
                 }
                 Step::Restore { fault, injected } => {
                     let fault = &self.experiment.faults[fault];
@@ -295,7 +303,9 @@ impl<'a> Injector<'a> {
         let mut injected = Injected {
             what: describe(fault, &servers),
             led,
+            due_us: 0,
             at_us: 0,
+            resumed: Vec::new(),
             until_us: None,
             restored: servers.clone(),
             without_effect: idle,
@@ -370,6 +380,7 @@ impl<'a> Injector<'a> {
             Act::Pause => {
                 let mut resumed = injected.servers.clone();
                 resumed.retain(|id| self.process(*id) == Process::Running);
+                injected.resumed = resumed.iter().map(|id| (*id, self.clock.now_us())).collect();
                 self.send(&resumed, Signal::Resume).await?;
             }
             Act::Disk(_) => {

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::inject::Injected;
 use crate::publisher::RunClock;
 use crate::system::System;
 
@@ -35,6 +36,22 @@ pub(super) struct Recording {
     pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
     /// Whether events are known to be missing.
     pub overflowed: bool,
+}
+
+impl Recording {
+    /// Adds the ends of pauses, which a server cannot record itself.
+    pub(super) fn with_resumptions(mut self, faults: &[Injected]) -> Self {
+        let resumed = faults.iter().flat_map(|it| &it.resumed);
+        let recording =
+            resumed.filter(|(id, _)| matches!(id.role, Role::Broker | Role::Controller));
+        self.events.extend(recording.map(|&(id, at_us)| Recorded {
+            at_us,
+            server: server_of(id),
+            event: recorder::Event::Resumed,
+        }));
+        self.events.sort_by_key(|it| it.at_us);
+        self
+    }
 }
 
 /// The pages of one process.

@@ -221,7 +221,7 @@ impl Repeat<'_> {
         unobserved.add_if(admin.changes_lost.is_none(), "changes_lost");
         unobserved.add_if(!said.saw_offsets(), "committed_back");
         unobserved.add_if(said.leaders.is_empty(), "two_leaders");
-        let recording = collector.end().await;
+        let recording = collector.end().await.map(|it| it.with_resumptions(&faults));
         unobserved.add_if(recording.as_ref().is_some_and(|it| it.overflowed), "events");
         let elections = elections.end(&faults).await;
         told("reading back all records");
@@ -441,6 +441,7 @@ impl Repeat<'_> {
                 &partition,
                 Outage { fault_us, from_us, to_us },
             )
+            .with_batching(&evidence.conditions)
         });
         let leaders = said.leaders.iter().filter(|((it, _), _)| *it == index);
         let leaders = leaders.map(|((_, epoch), (leader, at_us))| {
@@ -480,11 +481,15 @@ fn anomalies(evidence: &Evidence, checks: &Checks) -> Vec<Anomaly> {
         .collect()
 }
 
-/// The moment from which the phases of an outage count: that of the fault nearest to its start.
+/// The moment from which the phases of an outage count: that of the fault nearest to its start,
+/// or of the first one that was due with it.
 fn origin_us(faults: &[Injected], outage: Silence) -> u64 {
     let before = faults.iter().filter(|it| !it.transient && it.at_us <= outage.to_us);
-    match before.min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {
-        Some(fault) if !fault.gradual => fault.at_us,
+    match before.clone().min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {
+        Some(fault) if !fault.gradual => {
+            let together = before.filter(|it| !it.gradual && it.due_us == fault.due_us);
+            together.fold(fault.at_us, |first_us, it| first_us.min(it.at_us))
+        }
         _ => outage.from_us,
     }
 }

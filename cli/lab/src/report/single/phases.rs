@@ -80,6 +80,7 @@ pub(super) fn bounds(system: &SystemReport, settings: &[String]) -> Option<Strin
         timeout
             .map(|it| it.ms.to_string())
             .or_else(|| others.iter().find_map(|it| it.get(key).cloned()))
+            .or_else(|| conditions.workload.get(key).map(u32::to_string))
     };
     let shown = |key: &String| {
         value(key).map_or_else(|| format!("the default {key}"), |it| format!("{key}={it}"))
