@@ -51,13 +51,70 @@ fn scan(
 ) -> io::Result<()> {
     let mut reader = Reader { source, index: 0, remaining: 0 };
     while reader.index < header.records_count {
-        visit(reader.record(header.base_timestamp)?);
-        reader.index += 1;
+        let chunk = reader.source.fill_buf()?;
+        let mut rest = chunk;
+        while reader.index < header.records_count
+            && let Some((record, after)) =
+                ordinary_record(rest, reader.index, header.base_timestamp)
+        {
+            visit(record);
+            (rest, reader.index) = (after, reader.index + 1);
+        }
+        let scanned = chunk.len() - rest.len();
+        reader.source.consume(scanned);
+        if reader.index < header.records_count {
+            visit(reader.record(header.base_timestamp)?);
+            reader.index += 1;
+        }
     }
     match reader.source.fill_buf()? {
         [] => Ok(()),
         _ => Err(invalid(reader.index, "is beyond the declared record count")),
     }
+}
+
+/// The first record of `bytes` and what follows it, if it is complete, valid and has only short
+/// varints. [`Reader`] takes every other record, and explains the errors.
+#[inline(always)]
+fn ordinary_record(
+    mut bytes: &[u8],
+    index: i32,
+    base_timestamp: i64,
+) -> Option<(RecordSummary, &[u8])> {
+    let size = usize::try_from(short_varint(&mut bytes)?).ok()?;
+    let (record, rest) = bytes.split_at_checked(size)?;
+    let (_attributes, mut fields) = record.split_first()?;
+    let timestamp = base_timestamp.wrapping_add(short_varint(&mut fields)?.into());
+    let offset_delta = short_varint(&mut fields)?;
+    let has_key = skip_field(&mut fields)?;
+    skip_field(&mut fields)?;
+    for _ in 0..u32::try_from(short_varint(&mut fields)?).ok()? {
+        skip_field(&mut fields).filter(|has_key| *has_key)?;
+        skip_field(&mut fields)?;
+    }
+    fields.is_empty().then_some((RecordSummary { index, offset_delta, timestamp, has_key }, rest))
+}
+
+/// Returns false for null.
+#[inline(always)]
+fn skip_field(bytes: &mut &[u8]) -> Option<bool> {
+    let Ok(length) = usize::try_from(short_varint(bytes)?) else { return Some(false) };
+    *bytes = bytes.get(length..)?;
+    Some(true)
+}
+
+/// Reads a varint of up to three bytes, which cannot overflow.
+#[inline(always)]
+fn short_varint(bytes: &mut &[u8]) -> Option<i32> {
+    let low = |byte: &u8| i32::from(byte & 0x7f);
+    let (value, rest) = match *bytes {
+        [a @ ..0x80, rest @ ..] => (low(a), rest),
+        [a, b @ ..0x80, rest @ ..] => (low(a) | low(b) << 7, rest),
+        [a, b, c @ ..0x80, rest @ ..] => (low(a) | low(b) << 7 | low(c) << 14, rest),
+        _ => return None,
+    };
+    *bytes = rest;
+    Some((value >> 1) ^ -(value & 1))
 }
 
 struct Reader<R> {
@@ -155,4 +212,23 @@ impl<R: BufRead> Reader<R> {
 #[cold]
 fn invalid(index: i32, problem: &str) -> io::Error {
     io::Error::other(BatchError::Invalid(format!("record {index} {problem}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_parsers_agree_on_every_change_of_one_byte() {
+        // A key, a value, and a header with a null value. The timestamp delta has two bytes.
+        let valid = [24, 0, 0x81, 1, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1, 0, 0];
+        assert!(ordinary_record(&valid, 0, 7).is_some());
+        for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |it| (at, it))) {
+            let mut bytes = valid;
+            bytes[at] = byte;
+            let mut reader = Reader { source: &bytes[..], index: 0, remaining: 0 };
+            let expected = reader.record(7).ok().map(|it| (it, reader.source));
+            assert_eq!(ordinary_record(&bytes, 0, 7), expected, "{bytes:?}");
+        }
+    }
 }
