@@ -249,10 +249,8 @@ impl PeerConnection {
             version,
         )
         .map_err(|error| PeerError::Garbled(error.to_string()))?;
-        for mut chunk in frame.0 {
-            let written = timeout_at(deadline, self.stream.write_all_buf(&mut chunk)).await;
-            written.map_err(|_| PeerError::TimedOut)??;
-        }
+        let written = timeout_at(deadline, self.stream.write_all_buf(&mut frame.to_bytes())).await;
+        written.map_err(|_| PeerError::TimedOut)??;
         timeout_at(deadline, self.stream.flush()).await.map_err(|_| PeerError::TimedOut)??;
         self.in_flight.push_back((self.correlation_id, deadline));
         Ok(())

@@ -1,5 +1,7 @@
 //! Reads from the tail cache without copying, or plans a disk read that runs without any lock.
 
+mod region;
+
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -212,7 +214,10 @@ impl Log {
                 break;
             }
         }
-        Ok(ColdRead { extents, bounds, buffers: self.home.shared.buffers.clone() })
+        let last_visible = (bounds.limit_offset <= self.segment_end_offset(first))
+            .then(|| self.segments[first].lookup(&self.home, bounds.limit_offset - 1).ok())
+            .flatten();
+        Ok(ColdRead { extents, last_visible, bounds, buffers: self.home.shared.buffers.clone() })
     }
 }
 
@@ -234,6 +239,8 @@ struct Extent {
 #[derive(Clone, Debug)]
 pub struct ColdRead {
     extents: Vec<Extent>,
+    /// The index lookup for the last offset below the limit, if that is in the first segment.
+    last_visible: Option<Lookup<OffsetEntry>>,
     bounds: ReadBounds,
     buffers: Arc<BufferPool>,
 }

@@ -28,6 +28,8 @@ pub struct Caller {
     /// The listener that accepted the connection. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
     pub address: SocketAddr,
+    /// Whether Fetch responses to consumers may refer to files: see `janus.fetch.zero.copy.enable`.
+    pub accepts_files: bool,
     /// Notified when the calling broker sends another request, which ends its waiting fetch.
     pub next_request: Notify,
     pub(super) throttle: Throttle,
@@ -46,6 +48,7 @@ impl Caller {
         Self {
             listener,
             address,
+            accepts_files: false,
             next_request: Notify::new(),
             throttle: Throttle::default(),
             client_id: OnceLock::new(),

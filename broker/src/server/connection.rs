@@ -9,27 +9,26 @@
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::future::{Future, poll_fn};
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
 use config::setting;
-use kafka::ApiKey;
+use kafka::{ApiKey, Piece};
 use tls::{Handshake, Stream};
 use tokio::io::AsyncWrite;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep};
 
 use super::frames::Frames;
+use super::send::poll_send;
 use super::session::{Action, Session};
 use crate::api::{self, Caller, Reply};
 use crate::broker::Broker;
 use crate::limits::{
     REQUESTS_PER_CONNECTION, ROUNDS_BEFORE_YIELD, SLOW_REQUEST_BYTES, SLOW_REQUEST_TIME,
-    WRITE_SLICES,
 };
 use crate::memory::Reservation;
 use crate::metrics::Arrival;
@@ -70,7 +69,7 @@ pub(super) struct Connection {
     /// A request that blocks the dispatch of later ones.
     deferred: Option<PendingRequest>,
     in_flight: VecDeque<PendingRequest>,
-    unsent: VecDeque<Bytes>,
+    unsent: VecDeque<Piece>,
     unsent_bytes: usize,
     /// If set, no more requests are read, and the connection closes once all responses are sent.
     closing: bool,
@@ -223,9 +222,7 @@ impl Connection {
     fn poll_write(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let mut wrote = false;
         while !self.unsent.is_empty() {
-            let slices: Vec<_> =
-                self.unsent.iter().take(WRITE_SLICES).map(|it| IoSlice::new(it)).collect();
-            match Pin::new(&mut self.stream).poll_write_vectored(context, &slices)? {
+            match poll_send(&mut self.stream, context, &self.unsent)? {
                 Poll::Pending => break,
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(bytes) => {

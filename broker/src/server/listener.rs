@@ -88,7 +88,10 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
         };
         let Some(config) = broker.network.config().listeners.get(&*name).cloned() else { continue };
         let handshake = handshakes.begin().await;
-        let caller = Arc::new(Caller::new(name.clone(), address));
+        let mut caller = Caller::new(name.clone(), address);
+        caller.accepts_files = config.security.tls.is_none()
+            && broker.settings.get(config::setting!("janus.fetch.zero.copy.enable"));
+        let caller = Arc::new(caller);
         metrics.opened.increment();
         let accepted =
             Accepted { broker: broker.clone(), caller, config, metrics: metrics.clone(), permit };

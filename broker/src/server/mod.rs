@@ -9,6 +9,7 @@ mod connection;
 mod frames;
 mod listener;
 mod quota;
+mod send;
 mod session;
 mod supervisor;
 

@@ -197,7 +197,7 @@ impl Session {
         match self.step(login, token, true) {
             Ok(token) => {
                 let frame = [&(token.len() as u32).to_be_bytes()[..], &token].concat();
-                Action::Respond(Chunks([Bytes::from(frame)].into_iter().collect()))
+                Action::Respond(Bytes::from(frame).into())
             }
             Err(failure) => self.fail(failure.reason, None),
         }

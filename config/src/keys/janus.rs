@@ -54,6 +54,9 @@ table! {
     /// Time that a partition waits for more records before a sync that flush.messages requires. Saves
     /// disk operations and adds latency.
     "janus.log.flush.linger.ms": long = "0", between(0, 1000), broker, cluster_wide;
+    /// Sends older records to consumers straight from the page cache, on listeners without TLS. The broker
+    /// then does not check their CRC, so consumers must set check.crcs=true.
+    "janus.fetch.zero.copy.enable": boolean = "false", broker;
     /// Memory for the newest records of all partitions. The default is at most 1/64 of the memory limit.
     "janus.log.tail.cache.bytes": long = "33554432", at_least(0), broker;
     /// Total size of unread responses beyond which each connection is limited to 1 MiB. The default

@@ -6,7 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use uuid::Uuid;
 
-use crate::{Chunks, Str};
+use crate::{Chunks, Piece, Str};
 
 /// Pieces of a record set from this size on are passed on instead of copied.
 const PIECE_BYTES_MIN: usize = 1024;
@@ -50,7 +50,7 @@ type Result<T> = std::result::Result<T, EncodeError>;
 pub struct Encoder {
     head: BytesMut,
     /// Pieces to insert, each with its place in `head`.
-    pieces: Vec<(usize, Bytes)>,
+    pieces: Vec<(usize, Piece)>,
     pieces_len: usize,
 }
 
@@ -88,13 +88,13 @@ impl Encoder {
         let mut start = 0;
         for (at, piece) in self.pieces {
             if at > start {
-                chunks.push(head.slice(start..at));
+                chunks.push(Piece::Memory(head.slice(start..at)));
                 start = at;
             }
             chunks.push(piece);
         }
         if start < head.len() {
-            chunks.push(head.slice(start..));
+            chunks.push(Piece::Memory(head.slice(start..)));
         }
         Chunks(chunks)
     }
@@ -205,8 +205,8 @@ impl Encoder {
     pub fn records(&mut self, value: &Chunks, flexible: bool) -> Result<()> {
         self.collection_length(value.len(), flexible)?;
         for piece in &value.0 {
-            if piece.len() < PIECE_BYTES_MIN {
-                self.raw(piece);
+            if let Some(bytes) = piece.in_memory().filter(|it| it.len() < PIECE_BYTES_MIN) {
+                self.raw(bytes);
             } else {
                 self.pieces.push((self.head.len(), piece.clone()));
                 self.pieces_len += piece.len();

@@ -46,6 +46,14 @@ impl Stream {
         Self(Inner::Encrypted(Box::new(stream)))
     }
 
+    /// The socket, unless the connection is encrypted.
+    pub fn plaintext(&self) -> Option<&TcpStream> {
+        match &self.0 {
+            Inner::Plaintext(socket) => Some(socket),
+            Inner::Encrypted(_) => None,
+        }
+    }
+
     /// The verified certificate of the peer, if it presented one.
     pub fn peer_certificate(&self) -> Option<Certificate> {
         let Inner::Encrypted(stream) = &self.0 else { return None };

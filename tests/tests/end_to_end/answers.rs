@@ -71,7 +71,7 @@ fn only_coordinators_write_to_internal_topics(cluster: &Cluster, broker: &mut Tc
 }
 
 fn produce_latest(batch: BatchBuilder) -> ProduceRequest {
-    let records = Some(Chunks(vec![batch.build().unwrap()]));
+    let records = Some(Chunks::from(batch.build().unwrap()));
     let topic = TopicProduceData {
         name: "latest".into(),
         partition_data: vec![PartitionProduceData { index: 0, records }],

@@ -83,8 +83,10 @@ impl Topic {
     }
 
     fn produce(&mut self, batch: Vec<u8>, version: i16) -> Outcome {
-        let partition_data =
-            vec![PartitionProduceData { index: 0, records: Some(Chunks(vec![batch.into()])) }];
+        let partition_data = vec![PartitionProduceData {
+            index: 0,
+            records: Some(Chunks::from_iter([batch.into()])),
+        }];
         let topic_data =
             vec![TopicProduceData { name: self.name.into(), partition_data, ..Default::default() }];
         let request =

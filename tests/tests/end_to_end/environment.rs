@@ -158,7 +158,7 @@ fn a_broker_serves_more_partitions_than_it_may_open_files() {
         wait_for_log(cluster, "broker-1", "the open file limit is too low");
         let mut batch = BatchBuilder::new(0);
         batch.push_next(-1, None, Some(b"record"));
-        let records = Some(Chunks(vec![batch.build().unwrap()]));
+        let records = Some(Chunks::from(batch.build().unwrap()));
         let partition_data = (0..PARTITIONS)
             .map(|index| PartitionProduceData { index, records: records.clone() })
             .collect();

@@ -168,7 +168,7 @@ fn produce(stream: &mut TcpStream, topic: &str, batch: Bytes) -> ErrorCode {
 }
 
 fn produce_with(acks: i16, stream: &mut TcpStream, topic: &str, batch: Bytes) -> ErrorCode {
-    let data = PartitionProduceData { index: 0, records: Some(Chunks(vec![batch])) };
+    let data = PartitionProduceData { index: 0, records: Some(Chunks::from(batch)) };
     let topic = TopicProduceData {
         name: Str::from(topic),
         partition_data: vec![data],

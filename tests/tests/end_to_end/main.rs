@@ -65,5 +65,6 @@ mod transaction_tools;
 mod upgrades;
 mod voters;
 mod wire;
+mod zero_copy;
 mod znodes;
 mod zombies;

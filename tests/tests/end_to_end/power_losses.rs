@@ -164,7 +164,7 @@ fn read_committed(cluster: &Cluster, broker: usize, partition: usize) -> Option<
         }
         let aborted = data.aborted_transactions.iter().flatten();
         let mut filter = AbortFilter::new(aborted.map(|it| (it.producer_id, it.first_offset)));
-        let bytes = Some(Bytes::from(data.records?.0.concat())).filter(|it| !it.is_empty())?;
+        let bytes = Some(data.records?.to_bytes()).filter(|it| !it.is_empty())?;
         for (range, header) in batches(&bytes).map(Result::unwrap) {
             let batch = bytes.slice(range);
             if !filter.is_aborted(&header, &batch) && !header.is_control() {

@@ -30,7 +30,7 @@ pub(crate) fn one_record(topic: &str, value: &[u8]) -> Bytes {
     let mut batch = BatchBuilder::new(0);
     batch.push_next(1, None, Some(value));
     let partition =
-        PartitionProduceData { index: 0, records: Some(Chunks(vec![batch.build().unwrap()])) };
+        PartitionProduceData { index: 0, records: Some(Chunks::from(batch.build().unwrap())) };
     let topic = TopicProduceData {
         name: Str::from(topic),
         partition_data: vec![partition],

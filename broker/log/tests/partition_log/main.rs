@@ -17,3 +17,4 @@ mod threads;
 mod transaction_model;
 mod transactions;
 mod validation;
+mod zero_copy;

@@ -21,7 +21,7 @@ pub(super) async fn read(broker: &Broker, request: &FetchRequest) -> FetchRespon
         Ok(Ok(copy)) => {
             data.snapshot_id.end_offset = copy.compaction.compacted;
             compaction_fields::set_purged_offset(&mut data, Some(copy.compaction.purged));
-            data.records = Some(Chunks(vec![copy.batches]));
+            data.records = Some(Chunks::from(copy.batches));
         }
         Ok(Err(error)) => data.error_code = error.code().code(),
         Err(_) => data.error_code = ErrorCode::KafkaStorageError.code(),

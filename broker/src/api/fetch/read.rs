@@ -1,8 +1,8 @@
 //! Executes a planned read: the batches, and the aborted transactions among them.
 
 use bytes::Bytes;
-use kafka::Chunks;
 use kafka::messages::fetch::AbortedTransaction;
+use kafka::{Chunks, FileRegion, Piece};
 use partition_log::{AbortLookup, Read, ReadError};
 
 /// After reading this many bytes, the fetch yields its network thread to other connections.
@@ -11,6 +11,14 @@ const YIELD_BYTES: usize = 256 << 10;
 pub(super) struct Batches {
     pub(super) records: Chunks,
     pub(super) aborted: Vec<AbortedTransaction>,
+}
+
+/// The records as a region of their file, if that is possible without reading them.
+pub(super) fn zero_copy(read: &Read, aborts: &AbortLookup) -> Option<Batches> {
+    let Read::Cold(cold) = read else { return None };
+    let (file, bytes) = aborts.is_empty().then(|| cold.cached_region())??;
+    let records = Chunks(vec![Piece::File(Box::new(FileRegion { file, bytes }))]);
+    Some(Batches { records, aborted: Vec::new() })
 }
 
 /// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
@@ -38,20 +46,20 @@ pub(super) async fn execute(
         let chunks = read.execute()?;
         let mut aborted = Vec::new();
         if !aborts.is_empty()
-            && let Some(end_offset) = end_offset(&chunks)
+            && let Some(end_offset) = chunks.last().and_then(end_offset)
         {
             aborted.extend(aborts.execute(from..end_offset)?.iter().map(|it| AbortedTransaction {
                 producer_id: it.producer_id,
                 first_offset: it.first_offset,
             }));
         }
-        Ok(Batches { records: Chunks(chunks), aborted })
+        Ok(Batches { records: Chunks::from_iter(chunks), aborted })
     };
     if may_block { crate::blocking::run(execute).await.ok() } else { Some(execute()) }
 }
 
 /// The offset after the last batch.
-pub(super) fn end_offset(chunks: &[Bytes]) -> Option<i64> {
-    let (_, header) = records::batches(chunks.last()?).last()?.ok()?;
+pub(super) fn end_offset(batches: &Bytes) -> Option<i64> {
+    let (_, header) = records::batches(batches).last()?.ok()?;
     Some(header.next_offset())
 }

@@ -270,7 +270,7 @@ async fn fetch_crc(client: &mut Client, leader: i32, topic: FetchTopic) -> Resul
     let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
     let partition = partitions.next().context("the response is empty")?;
     check("the fetch failed", partition.error_code, None)?;
-    let bytes = partition.records.iter().flat_map(|it| &it.0).flat_map(|it| it.iter().copied());
+    let bytes = partition.records.iter().flat_map(|it| it.to_bytes());
     let crc = Vec::from_iter(bytes.take(CRC.end).skip(CRC.start));
     Ok(u32::from_be_bytes(crc.try_into().ok().context("the response has no batch")?))
 }

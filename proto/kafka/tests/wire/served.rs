@@ -99,7 +99,8 @@ fn an_unknown_api_key_is_an_error() {
 }
 
 fn fetch_response(records: Vec<Bytes>) -> FetchResponse {
-    let partition = PartitionData { records: Some(Chunks(records)), ..Default::default() };
+    let partition =
+        PartitionData { records: Some(Chunks::from_iter(records)), ..Default::default() };
     let topic = FetchableTopicResponse { partitions: vec![partition], ..Default::default() };
     FetchResponse { responses: vec![topic], ..Default::default() }
 }
@@ -112,7 +113,7 @@ fn large_record_sets_are_not_copied() {
     let sent = encode_response(1, &response, 17).unwrap();
 
     let at = |bytes: &Bytes| (bytes.as_ptr(), bytes.len());
-    let pieces: Vec<_> = sent.0.iter().map(at).collect();
+    let pieces: Vec<_> = sent.0.iter().map(|it| at(it.in_memory().unwrap())).collect();
     assert_eq!(pieces.len(), 5);
     assert_eq!((pieces[1], pieces[3]), (at(&segments[0]), at(&segments[2])));
 
@@ -123,7 +124,7 @@ fn large_record_sets_are_not_copied() {
     // What was read is part of the frame.
     let records = read.responses[0].partitions[0].records.as_ref().unwrap();
     assert_eq!(records.0.len(), 1);
-    assert!(frame.as_ptr_range().contains(&records.0[0].as_ptr()));
+    assert!(frame.as_ptr_range().contains(&records.0[0].in_memory().unwrap().as_ptr()));
 }
 
 #[test]

@@ -189,7 +189,7 @@ fn a_newer_consumer_protocol_is_read_as_the_newest_known() {
 
 #[test]
 fn chunks_are_equal_by_content() {
-    let cut = Chunks(vec![Bytes::from_static(b"ab"), Bytes::from_static(b"c")]);
+    let cut = Chunks::from_iter([Bytes::from_static(b"ab"), Bytes::from_static(b"c")]);
     assert_eq!(cut, Chunks::from(Bytes::from_static(b"abc")));
     assert_ne!(cut, Chunks::from(Bytes::from_static(b"abd")));
     assert_eq!((cut.len(), cut.is_empty()), (3, false));

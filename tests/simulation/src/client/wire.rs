@@ -237,8 +237,8 @@ async fn exchange<R: Request>(
     for (id, request) in (first_id..).zip(requests) {
         let frame = kafka::encode_request(id, Some("simulation".into()), request, version)
             .map_err(io::Error::other)?;
-        for chunk in frame.0 {
-            stream.write_all(&chunk).await?;
+        for chunk in frame.0.iter().flat_map(kafka::Piece::in_memory) {
+            stream.write_all(chunk).await?;
         }
     }
     let mut responses = Vec::new();

@@ -1,0 +1,59 @@
+//! Locates the bytes of a disk read without reading them, for zero-copy fetches.
+
+use std::ops::Range;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+use records::HEADER_BYTES;
+
+use super::{Buffer, COLD_BYTES_MAX, ColdRead, Extent};
+use crate::disk::ReadMode;
+
+/// A smaller read is cheaper to copy.
+const REGION_BYTES_MIN: usize = 64 << 10;
+/// Covers the default distance between two index entries.
+const SEARCH_BYTES: usize = 4096 + HEADER_BYTES;
+
+impl ColdRead {
+    /// The file and the bytes to send. They start with a whole batch, may end inside one, and do
+    /// not reach the limit offset. No CRC is checked.
+    ///
+    /// `None` if the read is small, if either end is not in the page cache, or if anything is
+    /// irregular. [`Self::execute`] handles all of these.
+    pub fn cached_region(&self) -> Option<(Arc<dyn AsFd + Send + Sync>, Range<u64>)> {
+        let (extent, mode) = (self.extents.first()?, ReadMode::CachedOnly(&self.buffers));
+        let (from, bytes_max) = (self.bounds.from, self.bounds.bytes_max.min(COLD_BYTES_MAX));
+        let indexed = extent.start.execute_with(mode).ok()?.map_or(0, |it| it.position);
+        let mut buffer =
+            Buffer::new(extent, mode, from, indexed.min(extent.end), SEARCH_BYTES).ok()?;
+        let mut offsets = extent.offsets.clone();
+        let first = loop {
+            let header = buffer.header_in(&mut offsets).ok()??;
+            if header.last_offset() >= from {
+                break header;
+            }
+            buffer.skip(header.size_bytes());
+        };
+        let len = bytes_max.min(self.visible_end(extent, mode)?.checked_sub(buffer.at)? as usize);
+        if first.base_offset > from || len < first.size_bytes().max(REGION_BYTES_MIN) {
+            return None;
+        }
+        let bytes = u64::from(buffer.at)..u64::from(buffer.at) + len as u64;
+        extent.file.read_with(mode, bytes.end - 1, 1).ok()?;
+        Some((extent.file.clone(), bytes))
+    }
+
+    /// A position before which all batches are below the limit offset.
+    fn visible_end(&self, extent: &Extent, mode: ReadMode<'_>) -> Option<u32> {
+        let limit = self.bounds.limit_offset;
+        if extent.offsets.end < limit {
+            return Some(extent.end);
+        }
+        let position =
+            self.last_visible.as_ref()?.execute_with(mode).ok()??.position.min(extent.end);
+        // The index has no checksum, so the batch must confirm it.
+        let header =
+            Buffer::new(extent, mode, limit, position, HEADER_BYTES).ok()?.header().ok()??;
+        (header.base_offset < limit).then_some(position)
+    }
+}

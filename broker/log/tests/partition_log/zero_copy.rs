@@ -1,0 +1,37 @@
+//! The file regions of zero-copy reads.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+
+use partition_log::{LogConfig, Read, Recovery};
+
+use crate::support::{Fixture, keyed};
+
+#[test]
+fn a_region_starts_like_an_ordinary_read_and_ends_below_the_limit() {
+    let mut fixture = Fixture::new(LogConfig { segment_bytes: 300_000, ..LogConfig::KAFKA }, 0);
+    // tmpfs does not say whether a page is cached.
+    let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    fixture.directory = disk.path().join("orders-0");
+    let log = fixture.open(Recovery::default());
+    for _ in 0..250 {
+        log.append_as_leader(keyed(&[(&b"key"[..], Some(&[7; 1500][..])); 2], 0), 0, 0).unwrap();
+    }
+    let mut regions = 0;
+    for from in (0..500).step_by(37) {
+        for (limit, bytes_max) in (from + 1..=500).step_by(7).zip([100_000, 1 << 20].iter().cycle())
+        {
+            let Read::Cold(read) = log.read(from, *bytes_max, limit, true).unwrap() else {
+                panic!()
+            };
+            let Some((file, bytes)) = read.cached_region() else { continue };
+            let mut sent = vec![0; (bytes.end - bytes.start) as usize];
+            let file = File::from(file.as_fd().try_clone_to_owned().unwrap());
+            file.read_exact_at(&mut sent, bytes.start).unwrap();
+            let visible = log.read(from, 1 << 20, limit, true).unwrap().execute().unwrap();
+            assert!(sent.len() <= *bytes_max && visible[0].starts_with(&sent), "{from}..{limit}");
+            regions += 1;
+        }
+    }
+    assert!(regions > 100, "{regions}");
+}

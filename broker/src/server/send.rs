@@ -1,0 +1,49 @@
+//! Writes the start of a connection's queue of responses with one system call.
+
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use kafka::{FileRegion, Piece};
+use tls::Stream;
+use tokio::io::{AsyncWrite, Interest};
+
+use crate::limits::WRITE_SLICES;
+
+/// Returns the number of bytes that were sent. It is 0 if a file has been truncated.
+pub(super) fn poll_send(
+    stream: &mut Stream,
+    context: &mut Context<'_>,
+    queue: &VecDeque<Piece>,
+) -> Poll<io::Result<usize>> {
+    match queue.front() {
+        Some(Piece::File(region)) => poll_send_file(stream, context, region),
+        Some(Piece::Memory(bytes)) if queue.len() == 1 => {
+            Pin::new(stream).poll_write(context, bytes)
+        }
+        _ => {
+            let buffers = queue.iter().take(WRITE_SLICES).map_while(Piece::in_memory);
+            let mut slices = Vec::with_capacity(queue.len().min(WRITE_SLICES));
+            slices.extend(buffers.map(|it| IoSlice::new(it)));
+            Pin::new(stream).poll_write_vectored(context, &slices)
+        }
+    }
+}
+
+fn poll_send_file(
+    stream: &Stream,
+    context: &mut Context<'_>,
+    FileRegion { file, bytes }: &FileRegion,
+) -> Poll<io::Result<usize>> {
+    let socket = stream.plaintext().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
+    let (mut position, len) = (bytes.start, (bytes.end - bytes.start) as usize);
+    loop {
+        ready!(socket.poll_write_ready(context))?;
+        let send = || Ok(rustix::fs::sendfile(socket, file, Some(&mut position), len)?);
+        match socket.try_io(Interest::WRITABLE, send) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            sent => return Poll::Ready(sent),
+        }
+    }
+}
