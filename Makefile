@@ -6,6 +6,7 @@ KAFKA_HOME ?= $(HOME)/.cache/janus/kafka-4.3.0
 export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
 # The last version with ZooKeeper.
 export KAFKA_ZOOKEEPER_HOME ?= $(HOME)/.cache/janus/kafka-3.9.1
+export KAFKA_BENCH_HOME ?= $(HOME)/.cache/janus/kafka-4.4.0
 PYTHON_HOME ?= $(HOME)/.cache/janus/python
 LINTERS_HOME ?= $(HOME)/.cache/janus/linters
 SUITES_HOME ?= $(HOME)/.cache/janus/client-suites
@@ -247,9 +248,9 @@ campaigns: build tools-test ## Run hundreds of faults of every kind, for hours
 
 # Compares Janus with Apache Kafka: about an hour on an otherwise idle machine. MODE=zookeeper compares with
 # Kafka 3.9. MODE=modes compares the two modes, which differ by a few per cent and need many rounds.
-bench: build tools-test ## Compare Janus with Apache Kafka, for about an hour
+bench: build tools-bench ## Compare Janus with Apache Kafka, for about an hour
 	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/benchmarks/$(MODE).md $(BENCH_FLAGS) \
-	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE))
+	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE)) $(if $(filter raft,$(MODE)),--peer kafka-4.4)
 
 # Results and logs of the targets below; see docs/internals/compatibility-tests.md. FLAGS=--help lists their options.
 RESULTS ?= $(HOME)/.cache/janus/compatibility
@@ -402,3 +403,6 @@ tools-clients: tools
 tools-test: tools-clients
 	@tests/setup/packages $(TEST_PACKAGES)
 	@tests/setup/kafka 3.9.1 $(KAFKA_ZOOKEEPER_HOME)
+
+tools-bench: tools-test
+	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)

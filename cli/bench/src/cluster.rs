@@ -37,6 +37,10 @@ pub trait Cluster: Send {
     /// Starts every process without waiting for readiness.
     async fn launch(&mut self) -> Result<()>;
 
+    /// Starts a new cluster with one controller, tuned for servers that share `cores` cores. Returns
+    /// the settings that this adds.
+    async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>>;
+
     /// `HOST:PORT,...` of its brokers. Known once it was launched.
     fn bootstrap(&self) -> Result<Bootstrap>;
 

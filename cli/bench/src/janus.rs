@@ -62,16 +62,19 @@ impl Janus {
     }
 
     async fn launch_as(&mut self, cluster: &LocalCluster, settings: &[(&str, &str)]) -> Result<()> {
+        self.started = Some(cluster.launch(&self.options(settings)).await?);
+        Ok(())
+    }
+
+    fn options(&self, settings: &[(&str, &str)]) -> UpOptions {
         let further = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let options = UpOptions {
+        UpOptions {
             mode: Some(self.mode),
             port: Some(0),
             set: self.settings.iter().cloned().chain(further).collect(),
             security: self.security.clone(),
             ..Default::default()
-        };
-        self.started = Some(cluster.launch(&options).await?);
-        Ok(())
+        }
     }
 }
 
@@ -96,6 +99,19 @@ impl Cluster for Janus {
 
     async fn launch(&mut self) -> Result<()> {
         self.launch_as(&self.cluster.clone(), &[]).await
+    }
+
+    async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>> {
+        self.prepare().await?;
+        let threads = cores.div_ceil(brokers as usize).to_string();
+        let options = UpOptions {
+            brokers: Some(brokers),
+            controllers: Some(1),
+            zookeepers: (self.mode == Mode::ZooKeeper).then_some(1),
+            ..self.options(&[("num.network.threads", &threads)])
+        };
+        self.started = Some(self.cluster.launch(&options).await?);
+        Ok(vec![format!("num.network.threads={threads}")])
     }
 
     fn bootstrap(&self) -> Result<Bootstrap> {

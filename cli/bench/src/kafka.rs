@@ -26,6 +26,13 @@ impl Kafka {
         Ok(Self { options, version, folder: temporary_folder()?, cluster: None })
     }
 
+    async fn create(&mut self, options: KafkaOptions) -> Result<()> {
+        self.stop().await?;
+        self.cluster =
+            Some(KafkaCluster::make(&self.folder.path().join("cluster"), options).await?);
+        Ok(())
+    }
+
     fn cluster(&self) -> Result<&KafkaCluster> {
         self.cluster.as_ref().context("the Apache Kafka cluster is not initialized")
     }
@@ -36,7 +43,7 @@ impl Cluster for Kafka {
     fn name(&self) -> String {
         let version = &self.version;
         match self.options.release {
-            KafkaRelease::Kafka43 => format!("Apache Kafka {version}"),
+            KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => format!("Apache Kafka {version}"),
             KafkaRelease::Kafka39 => format!("Apache Kafka {version} (ZooKeeper)"),
         }
     }
@@ -46,10 +53,28 @@ impl Cluster for Kafka {
     }
 
     async fn prepare(&mut self) -> Result<()> {
-        self.stop().await?;
-        let folder = self.folder.path().join("cluster");
-        self.cluster = Some(KafkaCluster::make(&folder, self.options.clone()).await?);
-        Ok(())
+        self.create(self.options.clone()).await
+    }
+
+    async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>> {
+        let threads = cores.div_ceil(brokers as usize) as i64;
+        // More threads than cores only add context switches. With -1, the kernel sizes the buffers.
+        let tuned = [
+            ("num.network.threads", threads),
+            ("num.io.threads", threads),
+            ("socket.send.buffer.bytes", -1),
+            ("socket.receive.buffer.bytes", -1),
+            ("replica.socket.receive.buffer.bytes", -1),
+            // Otherwise deleted topics are written back during later measurements.
+            ("log.segment.delete.delay.ms", 1000),
+        ];
+        let mut tuned = Vec::from(tuned.map(|(key, value)| (key.to_owned(), value.to_string())));
+        tuned.retain(|(key, _)| self.options.settings.iter().all(|it| it.0 != *key));
+        let settings = [&tuned[..], &self.options.settings].concat();
+        self.create(KafkaOptions { brokers, coordinators: 1, settings, ..self.options.clone() })
+            .await?;
+        self.launch().await?;
+        Ok(tuned.iter().map(|(key, value)| format!("{key}={value}")).collect())
     }
 
     async fn launch(&mut self) -> Result<()> {

@@ -28,6 +28,7 @@ mod growth;
 mod hang;
 mod load;
 mod probe;
+mod replay;
 mod transactional_ids;
 mod workload;
 
@@ -46,5 +47,5 @@ pub use janus::{Janus, KAFKAS_DEFAULTS};
 pub use kafka::Kafka;
 pub use report::{Failure, Report, Row, Verdict};
 pub use scale::ScaleReport;
-pub use scenario::{Compression, Dimension, Marks, Scenario};
+pub use scenario::{Compression, Dimension, Marks, Replay, Scenario};
 pub use schedule::{Options, run};

@@ -1,4 +1,6 @@
 //! Renders a report as Markdown, for `docs/benchmarks/` and the terminal.
+//!
+//! The alternate format, `{:#}`, is for result pages. It omits the targets and the verdict on them.
 
 use std::fmt::{self, Write};
 
@@ -19,7 +21,7 @@ impl fmt::Display for Report {
                          representative.**\n"
             )?;
         }
-        writeln!(f, "{}\n", self.summary())?;
+        writeln!(f, "{}\n", self.summary(!f.alternate()))?;
         self.table(f)?;
         self.failures(f)?;
         self.machine(f)?;
@@ -37,7 +39,7 @@ impl fmt::Display for Report {
 }
 
 impl Report {
-    fn summary(&self) -> String {
+    fn summary(&self, has_targets: bool) -> String {
         let judged = self.rows.iter().filter_map(|row| row.pass);
         let passed = judged.clone().filter(|pass| *pass).count();
         let judged = judged.count();
@@ -47,6 +49,9 @@ impl Report {
             Verdict::None => "none",
         };
         let commit = self.commit.as_deref().unwrap_or("unknown");
+        if !has_targets {
+            return format!("{}, commit {commit}.", self.date);
+        }
         let mut text = format!("{}, commit {commit}. Verdict: {verdict}", self.date);
         if judged > 0 {
             let _ = write!(text, " ({passed} of {judged} targets met)");
@@ -71,12 +76,13 @@ impl Report {
             }
             return Ok(());
         };
+        let (heading, rule) = if f.alternate() { ("", "") } else { (" target |", "---|") };
         writeln!(
             f,
-            "| scenario | metric | unit | {} | {peer} | ratio | range | target |",
+            "| scenario | metric | unit | {} | {peer} | ratio | range |{heading}",
             self.janus
         )?;
-        writeln!(f, "|---|---|---|---:|---:|---:|---:|---|")?;
+        writeln!(f, "|---|---|---|---:|---:|---:|---:|{rule}")?;
         for row in &self.rows {
             let figure = |values: &[Option<f64>]| Row::figure(values).map_or("-".into(), number);
             let ratio = row.ratio.map_or("-".to_owned(), number);
@@ -89,13 +95,13 @@ impl Report {
             };
             writeln!(
                 f,
-                "| {} | {}{arrow} | {} | {} | {} | {ratio} | {spread} | {} |",
+                "| {} | {}{arrow} | {} | {} | {} | {ratio} | {spread} |{}",
                 row.scenario,
                 label(row.metric),
                 row.unit,
                 figure(&row.janus),
                 figure(&row.peer),
-                mark(row)
+                if f.alternate() { String::new() } else { format!(" {} |", mark(row)) }
             )?;
         }
         Ok(())
@@ -153,7 +159,20 @@ impl Report {
             "- Rounds: {turns}, in the order A B B A ... Values and ratios are medians across \
              rounds. A ratio above 1 favors Janus.\n- Warm-up with all workloads: {}. The \
              cluster that is not being measured is paused with SIGSTOP, so it keeps its memory \
-             and compiled code but uses no CPU. After resuming it, the harness waits for all \
+             and compiled code but uses no CPU.",
+            warm_up.join(", "),
+        )?;
+        let is_replay = |row: &Row| row.scenario.starts_with("replay-");
+        if self.rows.iter().any(is_replay) {
+            writeln!(f, "\n{}", crate::replay::METHOD)?;
+            if self.rows.iter().all(is_replay) {
+                return Ok(());
+            }
+            writeln!(f, "\nThe other scenarios:\n")?;
+        }
+        writeln!(
+            f,
+            "- After resuming a cluster, the harness waits for all \
              replicas to be in sync and sends 200 MB.\n- Each cluster has three brokers and \
              three controllers or ZooKeeper servers. Both use the same librdkafka client, with \
              one producer and one consumer in one process. Records are JSON with about 50 % \
@@ -173,8 +192,7 @@ impl Report {
              scenario runs on warm clusters after a six-minute pause, because ext4 without a \
              journal creates files slowly after recent deletions. Topics from earlier rounds are \
              kept for the same reason. The producer already has a producer ID and has sent a \
-             record to another topic.",
-            warm_up.join(", "),
+             record to another topic."
         )
     }
 }

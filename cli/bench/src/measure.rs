@@ -13,7 +13,7 @@ use crate::machine::{Meter, memory_mb, tick_s};
 use crate::probe;
 use crate::scenario::{Compression, Metric, Scenario, Values};
 use crate::workload::{Measured, Sizes, load_of};
-use crate::{disks, floor, growth, hang, transactional_ids};
+use crate::{disks, floor, growth, hang, replay, transactional_ids};
 
 /// Measures one scenario. The cluster must be running, unless the scenario starts a new one.
 pub(crate) async fn measure(
@@ -42,6 +42,7 @@ pub(crate) async fn measure(
             cluster.stop().await?;
             measured
         }
+        Scenario::Replay(kind) => replay::measure(cluster, kind, sizes).await,
         Scenario::CatchUp => disks::catch_up(cluster, sizes).await,
         Scenario::AfterBulkLoad => disks::after_bulk_load(cluster, sizes).await,
         Scenario::TransactionThroughput => transaction_throughput(cluster, sizes).await,

@@ -26,6 +26,40 @@ pub enum Dimension {
     Segments,
 }
 
+/// A workload of pre-encoded requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replay {
+    /// Reads from the page cache.
+    CatchUp,
+    /// Records of 100 bytes in batches of 1,000.
+    SmallRecords,
+    /// Records of 1 KiB in batches of 128.
+    Throughput,
+    /// One record in every request.
+    Requests,
+    /// The same on three brokers, with one replica and with three.
+    Replication,
+}
+
+impl Replay {
+    pub(crate) fn brokers(self) -> i32 {
+        if self == Self::Replication { 3 } else { 1 }
+    }
+
+    /// The name, and what is measured.
+    fn label(self) -> (&'static str, &'static str) {
+        match self {
+            Self::CatchUp => ("catch-up", "throughput of reads from the page cache"),
+            Self::SmallRecords => ("records", "rate of 100-byte records in batches of 1,000"),
+            Self::Throughput => ("throughput", "throughput of 1 KiB records in batches of 128"),
+            Self::Requests => ("requests", "rate of requests with one record"),
+            Self::Replication => {
+                ("replication", "CPU per request with three replicas and with one")
+            }
+        }
+    }
+}
+
 /// One benchmark. See [`Scenario::description`] for what each measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
@@ -61,11 +95,13 @@ pub enum Scenario {
     TransactionalIds,
     /// A topic of 1,000 partitions.
     Partitions,
+    /// Servers on their own cores, and a client that takes almost no CPU time.
+    Replay(Replay),
 }
 
 impl Scenario {
     /// All, in the order of the report.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 27] = [
         Self::ColdStart,
         Self::Idle,
         Self::Throughput(Compression::Plain),
@@ -88,6 +124,11 @@ impl Scenario {
         Self::TransactionRate,
         Self::TransactionalIds,
         Self::Partitions,
+        Self::Replay(Replay::CatchUp),
+        Self::Replay(Replay::SmallRecords),
+        Self::Replay(Replay::Throughput),
+        Self::Replay(Replay::Requests),
+        Self::Replay(Replay::Replication),
     ];
 
     /// The scenarios whose names are `name` or begin with it and a dash; none for an unknown name.
@@ -99,7 +140,8 @@ impl Scenario {
 
     /// Whether it puts a distinct kind of load on a running cluster, and so belongs in the warm-up.
     pub(crate) fn is_work(self) -> bool {
-        !matches!(self, Self::Idle | Self::AfterBulkLoad) && !self.needs_new_cluster()
+        !matches!(self, Self::Idle | Self::AfterBulkLoad | Self::Replay(_))
+            && !self.needs_new_cluster()
     }
 
     /// Whether it starts a cluster of its own, and stops it.
@@ -166,6 +208,7 @@ impl Scenario {
             Self::TransactionalIds => {
                 "memory for 100,000 transactional IDs in a new cluster".to_owned()
             }
+            Self::Replay(it) => format!("{}, with pinned cores and pre-encoded requests", it.label().1),
             Self::Partitions => {
                 "time to create a topic with 1,000 partitions and write a record to each".to_owned()
             }
@@ -192,6 +235,7 @@ impl fmt::Display for Scenario {
             Self::TransactionRate => f.write_str("transactions-rate"),
             Self::TransactionalIds => f.write_str("transactions-ids"),
             Self::Partitions => f.write_str("partitions"),
+            Self::Replay(it) => write!(f, "replay-{}", it.label().0),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!  calibration
 //!  cold starts          A B  B A  A B  B A      a new cluster each time, the other one is gone
+//!  replays              A B  B A  A B  B A      warm clusters with one broker, then with three
 //!  warm-up              peer, then Janus        the other cluster is paused (SIGSTOP)
 //!  loads                A B  B A  A B  B A      all of them in each round, after a resume and a load
 //!  idle
@@ -17,6 +18,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use client::words::plural;
 
 use crate::acls;
 use crate::calibration::Calibration;
@@ -26,8 +28,9 @@ use crate::load::{consumer, producer};
 use crate::machine::Machine;
 use crate::measure;
 use crate::probe;
+use crate::replay;
 use crate::report::{Failure, Report, Rows, Side, Verdict};
-use crate::scenario::{Compression, Marks, Scenario};
+use crate::scenario::{Compression, Marks, Replay, Scenario};
 use crate::workload::{Sizes, load_of};
 
 /// The idle time before thousands of files are created. Ext4 without a journal does not reuse an inode for six minutes
@@ -67,6 +70,7 @@ struct Run<'a> {
     subjects: Vec<Subject<'a>>,
     rows: Rows,
     failures: Vec<Failure>,
+    settings: Vec<(String, Vec<String>)>,
     others: Option<(f64, String)>,
     tell: &'a (dyn Fn(&str) + Sync),
 }
@@ -97,6 +101,7 @@ pub async fn run(
         subjects: [Some(janus), peer].into_iter().flatten().collect(),
         rows: Rows::new(options.turns, options.marks),
         failures: Vec::new(),
+        settings,
         others: None,
         tell,
     };
@@ -135,7 +140,7 @@ pub async fn run(
         calibration: vec![before, after],
         rows,
         failures: run.failures,
-        settings,
+        settings: run.settings,
         remarks,
     })
 }
@@ -148,12 +153,21 @@ impl Run<'_> {
         };
         let cold = of(&|it| it.needs_new_cluster());
         let partitions = of(&|it| *it == Scenario::Partitions);
-        let loads = of(&|it| !it.needs_new_cluster() && *it != Scenario::Partitions);
+        let loads = of(&|it| {
+            !it.needs_new_cluster() && !matches!(it, Scenario::Partitions | Scenario::Replay(_))
+        });
 
         for (turn, index) in self.turns(!cold.is_empty()) {
             for scenario in &cold {
                 self.measure(*scenario, turn, index).await;
             }
+        }
+        for brokers in [1, 3] {
+            let kinds = of(&|_| true).into_iter().filter_map(|it| match it {
+                Scenario::Replay(kind) if kind.brokers() == brokers => Some(kind),
+                _ => None,
+            });
+            self.replays(&Vec::from_iter(kinds)).await?;
         }
         if loads.is_empty() && partitions.is_empty() {
             return Ok(());
@@ -179,6 +193,38 @@ impl Run<'_> {
                 }
                 self.subjects[index].cluster.pause().await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Measures workloads that need the same number of brokers.
+    async fn replays(&mut self, kinds: &[Replay]) -> Result<()> {
+        let Some(brokers) = kinds.first().map(|it| it.brokers()) else { return Ok(()) };
+        let alternates = self.subjects.len() > 1;
+        for Subject { cluster, warm_up_s, .. } in self.subjects.iter_mut().rev() {
+            let name =
+                format!("{}, replay with {}", cluster.name(), plural(brokers as usize, "broker"));
+            (self.tell)(&format!("{name}: starting and warming up"));
+            let started = replay::start(*cluster, brokers, kinds, *warm_up_s).await;
+            let settings = started.with_context(|| format!("warm-up of {name} failed"))?;
+            self.settings.push((name, settings));
+            if alternates {
+                cluster.pause().await?;
+            }
+        }
+        for (turn, index) in self.turns(true) {
+            if alternates {
+                replay::resume(self.subjects[index].cluster, brokers).await?;
+            }
+            for kind in kinds {
+                self.measure(Scenario::Replay(*kind), turn, index).await;
+            }
+            if alternates {
+                self.subjects[index].cluster.pause().await?;
+            }
+        }
+        for subject in &mut self.subjects {
+            subject.cluster.stop().await?;
         }
         Ok(())
     }

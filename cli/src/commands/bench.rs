@@ -53,7 +53,7 @@ pub(crate) struct Run {
     #[arg(long, value_enum)]
     peer: Option<Peer>,
     /// Apache Kafka installation directory, containing libs/ [default: KAFKA_HOME
-    /// (KAFKA_ZOOKEEPER_HOME for 3.9) or ~/.cache/janus/kafka-VERSION]
+    /// (KAFKA_ZOOKEEPER_HOME for 3.9, KAFKA_BENCH_HOME for 4.4) or ~/.cache/janus/kafka-VERSION]
     #[arg(long, value_name = "DIR")]
     kafka_home: Option<PathBuf>,
     /// Number of rounds per cluster, run in the order A B B A A B ... [default: 3]
@@ -107,6 +107,9 @@ enum Peer {
     /// Apache Kafka 4.3 in KRaft mode
     #[value(name = "kafka-4.3")]
     Kafka43,
+    /// Apache Kafka 4.4 in KRaft mode
+    #[value(name = "kafka-4.4")]
+    Kafka44,
     /// Apache Kafka 3.9 in ZooKeeper mode
     #[value(name = "kafka-3.9")]
     Kafka39,
@@ -225,8 +228,16 @@ impl Run {
             }
             scenarios.extend(named);
         }
+        let is_unsupported =
+            |it: &Scenario| self.security.secure && matches!(it, Scenario::Replay(_));
+        if let Some(scenario) = scenarios.iter().find(|it| is_unsupported(it)) {
+            return Err(Usage::new(format!(
+                "{scenario} has only a plaintext client; omit --secure"
+            ))
+            .into());
+        }
         if scenarios.is_empty() {
-            scenarios = Scenario::ALL.into();
+            scenarios.extend(Scenario::ALL.into_iter().filter(|it| !is_unsupported(it)));
         }
         let (turns, warm_up_s) =
             if self.quick { (1, 10) } else { (TURNS_DEFAULT, WARM_UP_DEFAULT_S) };
@@ -236,7 +247,7 @@ impl Run {
             scenarios,
             turns: self.turns.unwrap_or(turns),
             warm_up_s: match peer {
-                Peer::Kafka43 | Peer::Kafka39 => warm_up_s,
+                Peer::Kafka43 | Peer::Kafka44 | Peer::Kafka39 => warm_up_s,
                 Peer::Raft | Peer::ZooKeeper | Peer::None => janus_warm_up_s,
             },
             janus_warm_up_s,
@@ -244,7 +255,7 @@ impl Run {
             marks: match (self.mode, peer) {
                 // The targets are those of plaintext clusters.
                 _ if self.security.secure => Marks::None,
-                (Mode::Raft, Peer::Kafka43) => Marks::Kafka,
+                (Mode::Raft, Peer::Kafka43 | Peer::Kafka44) => Marks::Kafka,
                 (Mode::ZooKeeper, Peer::Raft) => Marks::Modes,
                 _ => Marks::None,
             },
@@ -277,6 +288,7 @@ impl Run {
         };
         match peer {
             Peer::Kafka43 => kafka(KafkaRelease::Kafka43),
+            Peer::Kafka44 => kafka(KafkaRelease::Kafka44),
             Peer::Kafka39 => kafka(KafkaRelease::Kafka39),
             Peer::Raft => janus(Mode::Raft),
             Peer::ZooKeeper => janus(Mode::ZooKeeper),
@@ -297,7 +309,7 @@ fn write(path: &Path, report: &impl std::fmt::Display) -> Result<()> {
         std::fs::create_dir_all(folder)
             .with_context(|| format!("cannot create directory {}", folder.display()))?;
     }
-    std::fs::write(path, report.to_string())
+    std::fs::write(path, format!("{report:#}"))
         .with_context(|| format!("cannot write {}", path.display()))
 }
 

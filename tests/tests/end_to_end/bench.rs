@@ -21,7 +21,8 @@ fn soak_the_scenarios_for_disks_hangs_and_growth_give_figures() {
 fn a_quick_run_measures_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
     for mode in Mode::ALL.into_iter().take(tests::sized(1, 2)) {
-        let words = "bench run cold-start requests --quick --peer none -o json --mode";
+        let words =
+            "bench run cold-start requests replay-catch-up --quick --peer none -o json --mode";
         let text = janus(words)
             .words(&mode.to_string())
             .variable("TMPDIR", temporary.path().to_str().unwrap())
@@ -34,6 +35,7 @@ fn a_quick_run_measures_and_leaves_nothing_behind() {
             ("cold-start", "to the first acknowledged record"),
             ("cold-start", "memory without work"),
             ("requests", "requests"),
+            ("replay-catch-up", "throughput"),
         ] {
             let row =
                 rows.iter().find(|row| row["scenario"] == scenario && row["metric"] == metric);

@@ -26,7 +26,7 @@ use crate::scenario::Compression;
 
 pub(crate) mod consumer;
 mod guard;
-mod payload;
+pub(crate) mod payload;
 pub(crate) mod producer;
 
 use consumer::{Received, Shared};

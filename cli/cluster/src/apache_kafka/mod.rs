@@ -38,11 +38,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a graceful shutdown may take before the server is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The Kafka releases that Janus is compared with, one for each metadata mode.
+/// The Kafka releases that Janus is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KafkaRelease {
     /// Apache Kafka 4.3 with a quorum of controllers (KRaft).
     Kafka43,
+    /// Apache Kafka 4.4, likewise.
+    Kafka44,
     /// Apache Kafka 3.9, the last release that supports ZooKeeper.
     Kafka39,
 }
@@ -92,14 +94,16 @@ impl KafkaRelease {
     pub fn number(self) -> &'static str {
         match self {
             Self::Kafka43 => "4.3",
+            Self::Kafka44 => "4.4",
             Self::Kafka39 => "3.9",
         }
     }
 
-    /// The installation directory: `KAFKA_HOME` (for 3.9, `KAFKA_ZOOKEEPER_HOME`), or else the cache that `make` fills.
+    /// The installation directory: the release's environment variable, or else the cache that `make` fills.
     pub fn home(self) -> PathBuf {
         let (variable, folder) = match self {
             Self::Kafka43 => ("KAFKA_HOME", "kafka-4.3.0"),
+            Self::Kafka44 => ("KAFKA_BENCH_HOME", "kafka-4.4.0"),
             Self::Kafka39 => ("KAFKA_ZOOKEEPER_HOME", "kafka-3.9.1"),
         };
         let named = std::env::var_os(variable).filter(|home| !home.is_empty());
@@ -129,10 +133,12 @@ impl KafkaOptions {
     /// The full version, from the name of the broker's jar.
     pub fn version(&self) -> Result<String> {
         let number = self.release.number();
+        let target =
+            if self.release == KafkaRelease::Kafka44 { "tools-bench" } else { "tools-test" };
         let libs = self.home.join("libs");
         let version = java::version_of(&libs).with_context(|| {
             format!(
-                "Apache Kafka {number} not found in {}; run `make tools-test` to download it",
+                "Apache Kafka {number} not found in {}; run `make {target}` to download it",
                 self.home.display()
             )
         })?;
@@ -148,7 +154,7 @@ impl KafkaCluster {
     pub async fn make(folder: &Path, options: KafkaOptions) -> Result<Self> {
         let version = options.version()?;
         let (controllers, zookeepers) = match options.release {
-            KafkaRelease::Kafka43 => (options.coordinators, 0),
+            KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => (options.coordinators, 0),
             KafkaRelease::Kafka39 if options.security.is_some() => {
                 bail!("--secure supports only Apache Kafka 4.3 as a peer")
             }
@@ -164,7 +170,7 @@ impl KafkaCluster {
         for server in &cluster.servers {
             cluster.write_files(server)?;
         }
-        if cluster.options.release == KafkaRelease::Kafka43 {
+        if cluster.options.release != KafkaRelease::Kafka39 {
             cluster.format().await?;
         }
         Ok(cluster)

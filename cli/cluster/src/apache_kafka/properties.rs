@@ -15,7 +15,7 @@ pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Result<Vec<(
             ("broker.id", server.id.id.to_string()),
             ("zookeeper.connect", cluster.zookeeper_connect()),
         ],
-        (role, KafkaRelease::Kafka43) => vec![
+        (role, KafkaRelease::Kafka43 | KafkaRelease::Kafka44) => vec![
             ("process.roles", role.to_string()),
             ("node.id", server.id.id.to_string()),
             ("controller.listener.names", "CONTROLLER".into()),

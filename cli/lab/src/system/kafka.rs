@@ -48,9 +48,9 @@ impl ApacheKafka {
         let folder = folder.context("cannot create a temporary directory")?;
         let equal = experiment.timeouts == Timeouts::Equal;
         let (session_ms, timeouts): (u32, &[(&str, &str)]) = match (release, equal) {
-            (KafkaRelease::Kafka43, false) => (9000, &[]),
+            (KafkaRelease::Kafka43 | KafkaRelease::Kafka44, false) => (9000, &[]),
             (KafkaRelease::Kafka39, false) => (18_000, &[]),
-            (KafkaRelease::Kafka43, true) => (
+            (KafkaRelease::Kafka43 | KafkaRelease::Kafka44, true) => (
                 3000,
                 &[
                     ("broker.session.timeout.ms", "3000"),
@@ -83,7 +83,9 @@ impl ApacheKafka {
         if let Some(wanted_ms) = experiment.cluster.session_timeout_ms {
             let [session, heartbeat, ensemble] = session_settings(wanted_ms);
             let (granted_ms, settings) = match release {
-                KafkaRelease::Kafka43 => (wanted_ms, vec![session, heartbeat]),
+                KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => {
+                    (wanted_ms, vec![session, heartbeat])
+                }
                 KafkaRelease::Kafka39 => (wanted_ms.clamp(4000, 40_000), vec![ensemble]),
             };
             session_ms = granted_ms;
@@ -119,7 +121,7 @@ impl System for ApacheKafka {
 
     fn name(&self) -> String {
         let coordination = match self.options.release {
-            KafkaRelease::Kafka43 => "KRaft",
+            KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => "KRaft",
             KafkaRelease::Kafka39 => "ZooKeeper",
         };
         format!("Kafka {}, {coordination}", self.options.release.number())
@@ -140,7 +142,7 @@ impl System for ApacheKafka {
         let session = |purpose, key| Timeout::of(&[], purpose, key, self.session_ms);
         let lag = of(Timeout::FOLLOWER, REPLICA_LAG, 30_000);
         match self.options.release {
-            KafkaRelease::Kafka43 => vec![
+            KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => vec![
                 session(Timeout::BROKER, SESSION),
                 of(Timeout::HEARTBEAT, HEARTBEAT, 2000),
                 lag,
@@ -157,7 +159,7 @@ impl System for ApacheKafka {
     fn capabilities(&self) -> Capabilities {
         let quorum = self.options.coordinators as u32;
         let (controllers, zookeepers) = match self.options.release {
-            KafkaRelease::Kafka43 => (quorum, 0),
+            KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => (quorum, 0),
             KafkaRelease::Kafka39 => (0, quorum),
         };
         Capabilities {
@@ -216,7 +218,7 @@ impl System for ApacheKafka {
     async fn active_controller(&self) -> Result<ServerId> {
         let bootstrap = self.bootstrap()?;
         match self.options.release {
-            KafkaRelease::Kafka43 => {
+            KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => {
                 let active = Status::fetch(&bootstrap, None).await?.controller;
                 Ok(ServerId::controller(active.context("no controller is active")?.id))
             }

@@ -1,0 +1,165 @@
+//! Measures the servers rather than the client: each has its own cores, and requests are encoded once.
+//!
+//! `topic` prepares a topic, `client` sends and verifies the requests, and `cores` pins the threads.
+
+mod client;
+mod cores;
+mod topic;
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use tokio::task::JoinSet;
+
+use self::client::{Batch, Limit, Share};
+use self::cores::Cores;
+use self::topic::Topic;
+use crate::cluster::Cluster;
+use crate::machine::{Meter, Usage, tick_s};
+use crate::pages::{BYTES_PER_SENT_BYTE, SparePages};
+use crate::scenario::{Metric, Replay};
+use crate::workload::{Measured, Sizes};
+
+pub(crate) const METHOD: &str = "\
+The `replay-*` scenarios:
+
+- The servers are pinned to one half of the cores, and the client to the other. There is one controller and one broker, \
+or three brokers for `replay-replication`.
+- Each scenario gets a fifth of the warm-up time for each broker.
+- A topic has 12 partitions, and each broker has 4 connections. A connection keeps five Produce requests in flight, each with \
+one uncompressed batch, acks=all and no producer ID. The client checks the offset in every response.
+- For `replay-catch-up`, a connection has one Fetch request in flight, for 1 MiB per partition. The client checks the offsets and \
+the stored CRC of every batch, and the contents of the first batch of each partition in a response.
+- The harness frees used page cache as the writes proceed, so that they do not wait for a hypervisor to provide pages.";
+
+/// How often a catch-up read goes through its backlog.
+const READ_PASSES: u64 = 4;
+/// A resumed controller may fence a broker and take it back, which needs a heartbeat or two.
+const RESUME_TIME: Duration = Duration::from_secs(5);
+
+/// Starts and pins a cluster, and warms it up. Returns the settings that were chosen for it.
+pub(crate) async fn start(
+    cluster: &mut dyn Cluster,
+    brokers: i32,
+    kinds: &[Replay],
+    warm_up_s: u64,
+) -> Result<Vec<String>> {
+    let cores = Cores::divide()?;
+    let settings = cluster.launch_tuned(brokers, cores.of_servers()).await?;
+    topic::wait_for_brokers(&cluster.bootstrap()?, brokers).await?;
+    // Until the servers are pinned, a JIT compiler can use the client's idle time.
+    let end =
+        Instant::now() + Duration::from_secs(warm_up_s * kinds.len() as u64 * brokers as u64 / 5);
+    while Instant::now() < end {
+        for kind in kinds {
+            measure(
+                cluster,
+                *kind,
+                Sizes { requests_s: 2 * (warm_up_s / 30).clamp(1, 5), ..Sizes::WAKE_UP },
+            )
+            .await?;
+        }
+    }
+    cluster.servers()?.iter().try_for_each(|it| cores.pin_server(it.pid))?;
+    Ok(settings)
+}
+
+pub(crate) async fn resume(cluster: &mut dyn Cluster, brokers: i32) -> Result<()> {
+    cluster.resume().await?;
+    tokio::time::sleep(RESUME_TIME).await;
+    topic::wait_for_brokers(&cluster.bootstrap()?, brokers).await
+}
+
+pub(crate) async fn measure(
+    cluster: &mut dyn Cluster,
+    kind: Replay,
+    sizes: Sizes,
+) -> Result<Measured> {
+    let replicas = kind.brokers() as i16;
+    let Outcome { records, bytes, usage } = run(cluster, kind, replicas, sizes).await?;
+    let rate = |name, unit, target, amount: f64| {
+        (Metric::higher(name, unit).times_better(target).data_plane(), amount / usage.wall_s)
+    };
+    let per_gb = (Metric::lower("server CPU per GB", "CPU s"), usage.servers_s * 1e9 / bytes);
+    let each_us = usage.servers_s * 1e6 / records;
+    let each = (Metric::lower("server CPU each", "us"), each_us);
+    let mut values = match kind {
+        Replay::CatchUp => vec![rate("throughput", "MB/s", 1.1, bytes / 1e6), per_gb],
+        Replay::Throughput => vec![rate("throughput", "MB/s", 2.5, bytes / 1e6), per_gb],
+        Replay::SmallRecords => vec![rate("records", "/s", 3.0, records), each],
+        Replay::Requests => vec![rate("requests", "/s", 15.0, records), each],
+        Replay::Replication => {
+            let single = run(cluster, kind, 1, sizes).await?;
+            let multiple = Metric::lower("multiple of the CPU with one replica", "times");
+            vec![
+                (Metric::higher("requests", "/s"), records / usage.wall_s),
+                each,
+                (
+                    multiple.no_worse_than(3.0),
+                    each_us * single.records / single.usage.servers_s / 1e6,
+                ),
+            ]
+        }
+    };
+    values
+        .push((Metric::lower("client CPU", "cores"), usage.client_s.max(tick_s()) / usage.wall_s));
+    Ok(Measured::new(&usage, values))
+}
+
+struct Outcome {
+    records: f64,
+    /// Of the records' values.
+    bytes: f64,
+    usage: Usage,
+}
+
+async fn run(
+    cluster: &mut dyn Cluster,
+    kind: Replay,
+    replicas: i16,
+    sizes: Sizes,
+) -> Result<Outcome> {
+    let (value_bytes, batch_records, seconds) = match kind {
+        Replay::CatchUp | Replay::Throughput => (1024, 128, sizes.seconds_max),
+        Replay::SmallRecords => (100, 1000, sizes.seconds_max),
+        Replay::Requests | Replay::Replication => (100, 1, sizes.requests_s / 2),
+    };
+    let batch = Batch::new(value_bytes, batch_records)?;
+    let (topic, shares) = Topic::create(&cluster.bootstrap()?, replicas).await?;
+    let bytes = sizes.throughput_records * 1024 / shares.len() as u64;
+    let mut writers = Vec::new();
+    for share in shares {
+        let (mut pages, batch) = (SparePages::new(bytes / BYTES_PER_SENT_BYTE)?, batch.clone());
+        let limit = Limit { bytes, time: Duration::from_secs(seconds) };
+        let release = move |sent| pages.release(sent * replicas as u64 / BYTES_PER_SENT_BYTE);
+        writers.push(move || share.produce(&batch, limit, release));
+    }
+    let (mut shares, mut usage) = metered(cluster, writers).await?;
+    let mut passes = 1;
+    if kind == Replay::CatchUp {
+        let reader = |share: Share| {
+            let batch = batch.clone();
+            move || (0..READ_PASSES).try_for_each(|_| share.fetch(&batch)).map(|()| share)
+        };
+        (shares, usage) = metered(cluster, shares.into_iter().map(reader).collect()).await?;
+        passes = READ_PASSES;
+    }
+    topic.delete().await?;
+    let records = (shares.iter().map(Share::records).sum::<u64>() * passes) as f64;
+    Ok(Outcome { records, bytes: records * value_bytes as f64, usage })
+}
+
+/// Runs the clients at once, on the client's cores.
+async fn metered(
+    cluster: &mut dyn Cluster,
+    clients: Vec<impl FnOnce() -> Result<Share> + Send + 'static>,
+) -> Result<(Vec<Share>, Usage)> {
+    let (cores, meter) = (Cores::divide()?, Meter::start(cluster.servers()?)?);
+    let mut running = JoinSet::new();
+    for client in clients {
+        running.spawn_blocking(move || cores.as_client(client));
+    }
+    let shares = running.join_all().await.into_iter().collect::<Result<_>>()?;
+    let usage = meter.read()?;
+    Ok((shares, Usage { servers_s: usage.servers_s.max(tick_s()), ..usage }))
+}

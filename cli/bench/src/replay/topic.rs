@@ -1,0 +1,93 @@
+//! The topic of one replay. The replaying client never retries, so its leaders must be ready.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use client::{Bootstrap, Client, NewTopic};
+use kafka::messages::ListOffsetsRequest;
+use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+
+use super::client::Share;
+
+const PARTITIONS: i32 = 12;
+const CONNECTIONS_PER_BROKER: usize = 4;
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The time for the brokers to remove the files.
+const DELETION_TIME: Duration = Duration::from_millis(1500);
+
+pub(super) struct Topic {
+    client: Client,
+    name: String,
+}
+
+impl Topic {
+    /// Also returns the partitions of each connection.
+    pub(super) async fn create(bootstrap: &Bootstrap, replicas: i16) -> Result<(Self, Vec<Share>)> {
+        let (mut client, name) = (Client::connect(bootstrap).await?, crate::load::name());
+        let new = NewTopic {
+            name: name.clone(),
+            partitions: Some(PARTITIONS),
+            replication_factor: Some(replicas),
+            configs: vec![("file.delete.delay.ms".into(), "0".into())],
+        };
+        client.create_topic(&new, true).await?;
+        let shares = retry(|| shares(bootstrap, &name)).await?;
+        Ok((Self { client, name }, shares))
+    }
+
+    pub(super) async fn delete(mut self) -> Result<()> {
+        self.client.delete_topics(&[self.name]).await?;
+        tokio::time::sleep(DELETION_TIME).await;
+        Ok(())
+    }
+}
+
+pub(super) async fn wait_for_brokers(bootstrap: &Bootstrap, count: i32) -> Result<()> {
+    retry(|| async {
+        let found = Client::connect(bootstrap).await?.metadata(Some(&[])).await?.brokers.len();
+        ensure!(found == count as usize, "{found} of {count} brokers are running");
+        Ok(())
+    })
+    .await
+}
+
+async fn shares(bootstrap: &Bootstrap, name: &str) -> Result<Vec<Share>> {
+    let mut client = Client::connect(bootstrap).await?;
+    let metadata = client.metadata(Some(&[name.to_owned()])).await?;
+    let all = metadata.topics.iter().flat_map(|it| &it.partitions);
+    let in_sync = all.filter(|it| it.isr_nodes.len() == it.replica_nodes.len());
+    let (mut shares, mut ready) = (Vec::new(), 0);
+    for broker in &metadata.brokers {
+        let led = in_sync.clone().filter(|it| it.leader_id == broker.node_id);
+        let led = Vec::from_iter(led.map(|it| it.partition_index));
+        let latest = |&partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp: client::LATEST,
+            ..Default::default()
+        };
+        let topics = vec![ListOffsetsTopic {
+            name: name.into(),
+            partitions: led.iter().map(latest).collect(),
+        }];
+        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let topics = client.call_broker(broker.node_id, &request).await?.topics;
+        ready +=
+            topics.iter().flat_map(|it| &it.partitions).filter(|it| it.error_code == 0).count();
+        let address = format!("{}:{}", broker.host, broker.port);
+        let parts = led.chunks(led.len().div_ceil(CONNECTIONS_PER_BROKER).max(1));
+        shares.extend(parts.map(|it| Share::new(&address, name, it)));
+    }
+    ensure!(ready == PARTITIONS as usize, "{ready} of {PARTITIONS} partitions are ready");
+    Ok(shares)
+}
+
+async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    let deadline = Instant::now() + READY_TIMEOUT;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_PAUSE).await,
+            result => return result.context("the cluster is not ready"),
+        }
+    }
+}
