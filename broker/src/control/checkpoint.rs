@@ -129,7 +129,11 @@ impl Journal {
             return Ok(());
         }
         let generation = newest.epoch.generation;
-        if self.generation.is_some_and(|before| generation.saturating_sub(before) > 1) {
+        // A recovery from an older copy may exceed this broker's generation by only one, like a mode
+        // switch. The lineage tells them apart, but feature level 1 has none.
+        let recovered =
+            newest.image.lineage.as_ref().map_or(0, |it| it.latest_recovery(generation));
+        if self.generation.is_some_and(|it| it < recovered || generation.saturating_sub(it) > 1) {
             (self.generation, self.written) = (None, None);
             fs::rename(self.path(), self.directory.join(PREVIOUS_FILE))?;
         }
