@@ -102,7 +102,7 @@ impl Play {
         if self.is_broken() {
             return;
         }
-        self.evidence.borrow_mut().end_exposure();
+        self.evidence.borrow_mut().end_exposure(&self.cluster.metadata.image());
         self.evidence.borrow_mut().damaged.extend(self.faults.corrupt_brokers());
         self.read_everything();
         if self.is_broken() {

@@ -212,8 +212,11 @@ impl Client {
     ) -> Result<(), Problem> {
         let mut has_resumed = false;
         for (broker, report) in reports {
-            for &strays::Halted { topic_id, partition, .. } in &report.halted {
-                if self.evidence.borrow().exposure.is_exposed((topic_id, partition)) {
+            for &strays::Halted { topic_id, partition, last_epoch, .. } in &report.halted {
+                let log = (topic_id, partition);
+                if self.evidence.borrow().exposure.is_exposed(log)
+                    || self.evidence.borrow().exposure.predates_loss(log, last_epoch)
+                {
                     self.wire
                         .ask(*broker, &StraysRequest::Resume { topic_id, partition }, 0)
                         .await?;

@@ -139,7 +139,7 @@ impl Faults {
         let is_whole =
             cluster.metadata.with(|image| self.is_whole(image, cluster.layout.brokers, evidence));
         if is_whole {
-            evidence.end_exposure();
+            cluster.metadata.with(|image| evidence.end_exposure(image));
             (self.stopped, self.lossy, self.old_incarnations) = Default::default();
             // Allow a second for a broker that missed the creation of a topic to catch up.
             let is_calm = evidence.calm_since.is_some_and(|since| now >= since + SECOND);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::Uuid;
+use metadata::{ClusterImage, Uuid};
 
 use super::Evidence;
 use super::transactions::LogId;
@@ -15,6 +15,8 @@ pub struct Exposure {
     current: BTreeMap<LogId, String>,
     /// How often each partition's guarantee was suspended or restored.
     changes: BTreeMap<LogId, u32>,
+    /// The leader epoch in which each partition's guarantee was last restored.
+    restored_in: BTreeMap<LogId, i32>,
     /// Whether a partition that transactions depend on was ever exposed.
     pub voids_transactions: bool,
     /// The exposed topics that transactions use.
@@ -31,6 +33,11 @@ impl Exposure {
 
     pub fn was_exposed(&self, log: LogId) -> bool {
         self.changes.contains_key(&log)
+    }
+
+    /// Whether a log that ends in this leader epoch, such as a backup, may have records whose loss was accepted.
+    pub fn predates_loss(&self, log: LogId, last_epoch: Option<i32>) -> bool {
+        last_epoch < self.restored_in.get(&log).copied()
     }
 
     /// Changes whenever the position of a consumer in this partition may have become invalid.
@@ -87,10 +94,14 @@ impl Evidence {
 
     /// The cluster has recovered, so records are guaranteed again from now on. A topic with an
     /// unrepairable batch stays exposed.
-    pub fn end_exposure(&mut self) {
-        let Exposure { current, changes, .. } = &mut self.exposure;
-        for (log, _) in current.extract_if(.., |_, topic| !self.beyond_the_model.contains(topic)) {
+    pub fn end_exposure(&mut self, image: &ClusterImage) {
+        let Exposure { current, changes, restored_in, .. } = &mut self.exposure;
+        for (log, topic) in
+            current.extract_if(.., |_, topic| !self.beyond_the_model.contains(topic))
+        {
             *changes.entry(log).or_default() += 1;
+            restored_in
+                .extend(image.partition(&topic.into(), log.1).map(|it| (log, it.leader_epoch)));
         }
     }
 }
