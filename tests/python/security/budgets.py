@@ -34,7 +34,7 @@ def budgets(cluster: Cluster, *, every_api: bool = False) -> None:
     sessions(broker, idle_mb)
     for api in served(log_in(broker, "bob")):
         if every_api or (api.name, api.version) == ("DescribeGroups", 0):
-            largest_requests(broker, api)
+            largest_requests(broker, api, idle_mb)
     eventually("the idle size", lambda: memory_mb(broker) < idle_mb + 48)
     print(f"{idle_mb} MiB before, {memory_mb(broker)} MiB after")
     long_polls_release_memory(broker)
@@ -69,20 +69,23 @@ def largest(api: Api) -> Iterator[Content]:
         yield Content(longest.text, array, (ELEMENTS_MAX - 4000) // (elements + 250 * strings))
 
 
-def largest_requests(broker: Server, api: Api) -> None:
+def largest_requests(broker: Server, api: Api, idle_mb: int) -> None:
     other = log_in(broker, "alice")
 
     def cost(content: Content, divisor: int) -> tuple[int, float]:
         frame = api.frame(Content(content.text, content.long, content.count // divisor))
         frame = sized(frame.ljust(FRAME_BYTES_MAX // divisor, b"\0"))
-        connection, before_mb, began = log_in(broker, "bob"), memory_mb(broker), time.monotonic()
+        connection, began = log_in(broker, "bob"), time.monotonic()
         connection.socket.sendall(frame)
         assert other.is_served() and connection.receive()
         assert peak_memory_mb(broker) < 512, api.name
         return peak_memory_mb(broker) - before_mb, time.monotonic() - began
 
-    costs = [(*cost(content, 1), *cost(content, 10)) for content in largest(api)]
-    whole_mb, whole_s, tenth_mb, tenth_s = map(max, zip(*costs, strict=True))
+    # The allocator keeps freed memory for some seconds, and a request that reuses it would seem to cost nothing.
+    eventually(f"the idle size before {api.name}", lambda: memory_mb(broker) < idle_mb + 48)
+    before_mb = memory_mb(broker)
+    tenth_mb, tenth_s = map(max, zip(*(cost(content, 10) for content in largest(api)), strict=True))
+    whole_mb, whole_s = map(max, zip(*(cost(content, 1) for content in largest(api)), strict=True))
     print(f"{api.name} v{api.version}: {whole_mb} MiB, {whole_s:.2f} s; a tenth: {tenth_mb} MiB, {tenth_s:.2f} s")
     assert tenth_mb < whole_mb / 4, api.name
     if arrays := list(api.body.arrays()):

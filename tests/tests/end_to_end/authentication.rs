@@ -11,7 +11,11 @@ fn run(scenario: &str, modes: usize) {
         |mode: &Mode| std::env::var("JANUS_TEST_MODE").ok().is_none_or(|it| it == mode.to_string());
     for mode in Mode::ALL.into_iter().filter(wanted).take(modes) {
         let program = python("security/scenario.py", &format!("{scenario} {mode}"));
-        program.limit(Duration::from_secs(900)).success().lines().for_each(report);
+        program
+            .limit(Duration::from_secs(sized(900, 3000) as u64))
+            .success()
+            .lines()
+            .for_each(report);
     }
 }
 
