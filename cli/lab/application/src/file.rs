@@ -52,6 +52,10 @@ pub fn read(from: impl BufRead) -> Result<History, HistoryFileError> {
         if matches!(&entry.event, Event::Log(it) if !it.records.is_sorted_by_key(|it| it.offset)) {
             return Err(malformed(line, "the records are not in offset order"));
         }
+        if matches!(&entry.event, Event::Produce(it) if it.error_code == Some(0) && it.offset.is_none())
+        {
+            return Err(malformed(line, "an acknowledged batch requires an offset"));
+        }
         entries.push(entry);
     }
     Ok(History { expectations: expectations.unwrap_or_default(), entries })

@@ -1,12 +1,14 @@
 //! A command that runs in its own process group, so that signals also reach its children.
+//! Signals also go to the groups that its descendants have created, as `timeout` does.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -14,11 +16,11 @@ use tokio::time::timeout;
 /// Output beyond this is discarded.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
-/// Dropping it kills the process group.
+/// Dropping it kills the process groups.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    group: Option<Pid>,
+    groups: BTreeSet<i32>,
     /// Closed once no process has the output open.
     output: watch::Receiver<()>,
 }
@@ -30,7 +32,7 @@ impl Process {
         let (mut reader, writer) = io::pipe()?;
         command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).process_group(0);
         let child = command.spawn()?;
-        let group = child.id().and_then(|id| Pid::from_raw(id as i32));
+        let groups = BTreeSet::from_iter(child.id().map(u32::cast_signed));
         let (copying, output) = watch::channel(());
         std::thread::spawn(move || {
             // The application must not block on its output, even if the log cannot be written.
@@ -38,19 +40,19 @@ impl Process {
             let _ = io::copy(&mut reader, &mut io::sink());
             drop(copying);
         });
-        Ok(Self { child, group, output })
+        Ok(Self { child, groups, output })
     }
 
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    pub fn set_paused(&self, paused: bool) {
+    pub fn set_paused(&mut self, paused: bool) {
         self.signal(if paused { Signal::STOP } else { Signal::CONT });
     }
 
     /// Sends SIGTERM, and SIGKILL after `grace`.
-    pub async fn stop(self, grace: Duration) {
+    pub async fn stop(mut self, grace: Duration) {
         self.signal(Signal::TERM);
         self.set_paused(false);
         self.wait(grace).await;
@@ -63,9 +65,27 @@ impl Process {
         self.exit_status()
     }
 
-    fn signal(&self, signal: Signal) {
-        // Fails only if every process of the group has exited.
-        let _ = self.group.map(|group| kill_process_group(group, signal));
+    fn signal(&mut self, signal: Signal) {
+        self.find_groups();
+        for group in self.groups.iter().filter_map(|it| Pid::from_raw(*it)) {
+            // Fails only if every process of the group has exited.
+            let _ = kill_process_group(group, signal);
+        }
+    }
+
+    /// Adds the groups whose leader is a child of a known process, and forgets those that have ended.
+    fn find_groups(&mut self) {
+        self.groups
+            .retain(|it| Pid::from_raw(*it).is_some_and(|it| test_kill_process_group(it).is_ok()));
+        let all = procfs::process::all_processes().into_iter().flatten();
+        let all = Vec::from_iter(all.filter_map(|it| it.ok()?.stat().ok()));
+        let mut unvisited = Vec::from_iter(self.groups.iter().copied());
+        while let Some(group) = unvisited.pop() {
+            for member in all.iter().filter(|it| it.pgrp == group) {
+                let leaders = all.iter().filter(|it| it.ppid == member.pid && it.pid == it.pgrp);
+                unvisited.extend(leaders.map(|it| it.pgrp).filter(|it| self.groups.insert(*it)));
+            }
+        }
     }
 }
 
@@ -81,10 +101,16 @@ mod tests {
 
     #[tokio::test]
     async fn stopping_a_script_stops_its_children_and_keeps_their_output() {
+        for wrapper in ["", "setsid"] {
+            stop_child_of(wrapper).await;
+        }
+    }
+
+    async fn stop_child_of(wrapper: &str) {
         let log = tempfile::NamedTempFile::new().unwrap();
         let mut command = Command::new("sh");
         let child = "trap 'echo stopped; exit' TERM; echo started; while :; do sleep 0.1; done";
-        command.args(["-c", &format!("({child}) & wait")]);
+        command.args(["-c", &format!("{wrapper} sh -c \"{child}\" & wait")]);
         let process = Process::spawn(command, log.path()).unwrap();
         let output = || std::fs::read_to_string(log.path()).unwrap();
         while output().is_empty() {

@@ -35,6 +35,12 @@ pub struct Progress {
     pub transactional_id: Option<String>,
     pub last_acknowledged_us: Option<u64>,
     pub last_fetched_us: Option<u64>,
+    /// When each topic last acknowledged a batch.
+    pub acknowledged_us: BTreeMap<String, u64>,
+    /// When a transaction last committed. 0 if the producer has begun only its first.
+    pub last_committed_us: Option<u64>,
+    /// The producer ID and the topics of each transaction.
+    open_transactions: BTreeSet<(i64, String)>,
     /// When each Produce request in flight was sent, by connection and correlation ID.
     pub(crate) in_flight: BTreeMap<(u64, i32), u64>,
     /// Partitions whose last batch was not acknowledged.
@@ -46,6 +52,9 @@ pub struct Progress {
 struct Position {
     input: i64,
     fetched: i64,
+    fetched_us: u64,
+    /// The base offset of the application's last batch.
+    produced: Option<i64>,
     committed: Option<i64>,
 }
 
@@ -62,6 +71,16 @@ impl Progress {
         !self.retrying.is_empty() || self.in_flight.values().any(|sent_us| *sent_us < at_us)
     }
 
+    pub fn has_open_transaction(&self, topic: &str) -> bool {
+        self.open_transactions.iter().any(|it| it.1 == topic)
+    }
+
+    /// Whether a group of the application has not fetched since `at_us`, although its own records wait.
+    pub fn has_stalled_consumer(&self, at_us: u64) -> bool {
+        let mut consumed = self.positions.values().filter(|it| it.committed.is_some());
+        consumed.any(|it| it.produced >= Some(it.fetched) && it.fetched_us <= at_us)
+    }
+
     fn apply(&mut self, at_us: u64, event: &Event) {
         match event {
             Event::Connect { .. } => self.has_connected = true,
@@ -69,15 +88,26 @@ impl Progress {
                 self.last_acknowledged_us = Some(at_us);
                 self.topic.get_or_insert_with(|| it.partition.0.clone());
                 self.retrying.remove(&it.partition);
+                self.acknowledged_us.insert(it.partition.0.clone(), at_us);
+                self.position(&it.partition).produced = it.offset;
+                if let Some((producer_id, ..)) = it.producer.filter(|_| it.transactional) {
+                    self.last_committed_us.get_or_insert(0);
+                    self.open_transactions.insert((producer_id, it.partition.0.clone()));
+                }
+            }
+            Event::EndTransaction { producer_id, committed, .. } => {
+                self.last_committed_us = committed.then_some(at_us).or(self.last_committed_us);
+                self.open_transactions.retain(|it| it.0 != *producer_id);
             }
             Event::Produce(it) => drop(self.retrying.insert(it.partition.clone())),
             Event::Fetch { partition, to, .. } => {
                 self.last_fetched_us = Some(at_us);
                 self.topic.get_or_insert_with(|| partition.0.clone());
-                self.position(partition).fetched = *to;
+                let position = self.position(partition);
+                (position.fetched, position.fetched_us) = (*to, at_us);
             }
-            // The next process does not retry the batches of this one.
-            Event::Stop => self.retrying.clear(),
+            // The next process does not retry the batches of this one, or commit them.
+            Event::Stop => (self.retrying, self.open_transactions) = Default::default(),
             Event::Commit { partition, offset, .. } => {
                 self.position(partition).committed = Some(*offset);
             }
@@ -160,6 +190,39 @@ impl Recording {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn records_are_unfinished_until_they_are_committed_and_consumed() {
+        let (mut progress, partition) = (Progress::default(), Partition("out".into(), 0));
+        let batch = crate::event::Produce {
+            partition: partition.clone(),
+            producer: Some((7, 0, 0)),
+            transactional: true,
+            offset: Some(0),
+            ..Default::default()
+        };
+        progress.apply(1, &Event::Produce(batch));
+        assert!(progress.has_open_transaction("out") && progress.last_committed_us == Some(0));
+        progress.apply(
+            2,
+            &Event::EndTransaction { producer_id: 7, producer_epoch: 0, committed: true },
+        );
+        assert!(!progress.has_open_transaction("out") && progress.last_committed_us == Some(2));
+
+        assert!(!progress.has_stalled_consumer(2));
+        progress.apply(
+            3,
+            &Event::Commit {
+                group: "g".into(),
+                partition: partition.clone(),
+                offset: 0,
+                transactional: false,
+            },
+        );
+        assert!(progress.has_stalled_consumer(2));
+        progress.apply(4, &Event::Fetch { partition, from: 0, to: 1, read_committed: true });
+        assert!(!progress.has_stalled_consumer(5));
+    }
 
     #[test]
     fn a_full_history_drops_events_and_says_so() {

@@ -69,8 +69,8 @@ impl Folder {
         if run.exists() {
             if !resume {
                 bail!(
-                    "{shown} already contains a run; continue it with --resume, or choose a \
-                     different --out"
+                    "{shown} already contains a run; choose a different --out, or, without an \
+                     application, continue it with --resume"
                 );
             }
             let mut known: RunOptions = read_json(&run)?;

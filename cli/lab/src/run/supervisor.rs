@@ -76,8 +76,27 @@ impl Supervisor {
         }
         lock(&self.state).faults.insert(number, signal);
         match signal {
-            Signal::Pause => lock(&self.state).process.iter().for_each(|it| it.set_paused(true)),
-            _ => self.terminate(signal).await,
+            Signal::Pause => {
+                lock(&self.state).process.iter_mut().for_each(|it| it.set_paused(true))
+            }
+            _ => {
+                self.terminate(signal).await;
+                self.confirm_exit().await;
+            }
+        }
+    }
+
+    /// The lab's signals do not reach a process that a daemon has started, as in a container.
+    async fn confirm_exit(&self) {
+        let closed = async {
+            while self.proxy.has_connections() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        if tokio::time::timeout(GRACE, closed).await.is_err() {
+            self.recording.mark_incomplete(
+                "a fault had no effect: the application's connections outlived its command",
+            );
         }
     }
 
@@ -111,7 +130,7 @@ impl Supervisor {
                 "application.log",
             )?);
         }
-        process.iter().for_each(|it| it.set_paused(!faults.is_empty()));
+        process.iter_mut().for_each(|it| it.set_paused(!faults.is_empty()));
         Ok(())
     }
 }

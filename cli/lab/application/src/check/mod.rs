@@ -23,6 +23,7 @@ struct Evidence<'a> {
     transaction_ends: BTreeMap<(i64, i16, u64), bool>,
     /// Waits count from here, so that the application's startup is not an outage.
     first_fault_us: Option<u64>,
+    last_stop_us: Option<u64>,
 }
 
 #[derive(Default)]
@@ -41,10 +42,9 @@ pub fn check(history: &History) -> Verdict {
         if let Some(log) = log {
             write_waits.extend(writes::check(&evidence, entries, log, &mut verdict));
             deliveries.insert(*partition, reads::check(&evidence, entries, log, &mut verdict));
-        } else if entries
-            .iter()
-            .any(|it| matches!(it.event, Event::Produce(_) | Event::Fetch { .. }))
-        {
+        } else if entries.iter().any(|it| {
+            matches!(it.event, Event::Produce(_) | Event::Fetch { .. } | Event::Input { .. })
+        }) {
             unread = Some(format!("{partition} was not read back"));
         }
     }
@@ -63,7 +63,11 @@ pub fn check(history: &History) -> Verdict {
     if is_complete {
         let is_idle = verdict.acknowledged == 0 && verdict.consumed == 0;
         let idle = is_idle.then(|| "the application produced and consumed no record".to_owned());
-        verdict.incomplete.extend(unread.or(idle));
+        let unmeasured =
+            (evidence.expected.read_gap_ms.is_some() && verdict.consumed == 0).then(|| {
+                "limits.read_gap_ms is set, but the application consumed no record".to_owned()
+            });
+        verdict.incomplete.extend(unread.or(idle).or(unmeasured));
     }
     for finding in &mut verdict.findings {
         finding.allowed = evidence.expected.allow.contains(&finding.kind);
@@ -99,7 +103,8 @@ fn index<'a>(history: &'a History, verdict: &mut Verdict) -> Evidence<'a> {
                 evidence.first_fault_us = evidence.first_fault_us.or(Some(entry.at_us))
             }
             Event::Incomplete { reason } => verdict.incomplete.push(reason.clone()),
-            Event::Stop | Event::End => {}
+            Event::Stop => evidence.last_stop_us = Some(entry.at_us),
+            Event::End => {}
         }
     }
     if history.entries.last().is_none_or(|it| it.event != Event::End) {

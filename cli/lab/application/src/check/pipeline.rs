@@ -1,10 +1,10 @@
 //! Checks that each input record has exactly one committed output record with the same key.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::reads::Delivery;
 use super::{Cause, Evidence, FindingKind, Verdict};
-use crate::event::{Digest, Event, Partition};
+use crate::event::{Digest, Event, Partition, State};
 
 pub(super) fn check(
     evidence: &Evidence<'_>,
@@ -14,6 +14,7 @@ pub(super) fn check(
 ) {
     let Some(output) = &evidence.expected.output else { return };
     let (mut outputs, mut is_transactional) = (HashMap::<Digest, u32>::new(), false);
+    let (mut open, mut first_sent_us) = (HashSet::new(), HashMap::<Digest, u64>::new());
     for (partition, events) in evidence.partitions.iter().filter(|(it, _)| it.0 == *output) {
         let Some(log) = events.log else { return };
         if log.start > 0 {
@@ -22,10 +23,19 @@ pub(super) fn check(
                 .push(format!("{partition} has deleted records, so the output cannot be checked"));
         }
         log.committed().for_each(|it| *outputs.entry(it.key).or_default() += 1);
-        is_transactional |= events
-            .entries
-            .iter()
-            .any(|it| matches!(&it.event, Event::Produce(it) if it.transactional));
+        open.extend(log.records.iter().filter(|it| it.state == State::Open).map(|it| it.key));
+        for entry in &events.entries {
+            let Event::Produce(batch) = &entry.event else { continue };
+            is_transactional |= batch.transactional;
+            let offsets =
+                batch.offset.into_iter().flat_map(|it| it..i64::MAX).take(batch.records.len());
+            for stored in offsets.filter_map(|it| log.at(it)) {
+                first_sent_us.entry(stored.key).or_insert(batch.sent_us);
+            }
+        }
+    }
+    if open.iter().any(|key| !outputs.contains_key(key)) {
+        verdict.incomplete.push(format!("{output} has records of an open transaction"));
     }
     // The producer's own duplicates and losses also show in the output, and have their own causes.
     let has = |kind| verdict.findings.iter().any(|it| it.kind == kind);
@@ -35,20 +45,27 @@ pub(super) fn check(
             continue;
         };
         let (mut committed, mut commits_in_transaction) = (0, false);
+        let mut commit_times = BTreeMap::new();
         for entry in &events.entries {
             match entry.event {
                 Event::Commit { transactional: true, .. } => commits_in_transaction = true,
-                Event::Commit { offset, .. } => committed = offset.max(committed),
+                Event::Commit { offset, .. } if offset > committed => {
+                    committed = offset;
+                    commit_times.insert(offset, entry.at_us);
+                }
                 _ => {}
             }
         }
-        // An application that never writes a matching key has another problem.
-        let keeps_keys = log.records.iter().any(|it| outputs.contains_key(&it.key));
+        // Without an output that followed its commit, the application may just have dropped records.
+        let commits_first = log.records.iter().any(|it| {
+            let commit = commit_times.range(it.offset.saturating_add(1)..).next();
+            commit.is_some_and(|(_, at_us)| Some(at_us) < first_sent_us.get(&it.key))
+        });
         for (stored, delivery) in log.records.iter().zip(deliveries) {
             let (offset, fetches) = (stored.offset, delivery.count);
             match outputs.get(&stored.key) {
-                None if has_finished && !delivery.is_skipped => {
-                    let is_early = offset < committed && !has_losses && keeps_keys;
+                None if has_finished && !delivery.is_skipped && !open.contains(&stored.key) => {
+                    let is_early = offset < committed && !has_losses && commits_first;
                     let cause = is_early.then_some(Cause::CommitBeforeProcessing);
                     let example = || {
                         format!(

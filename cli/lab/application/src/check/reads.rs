@@ -50,8 +50,27 @@ pub(super) fn check(
         }
     }
     let partition = &log.partition;
+    if entries.iter().any(|it| matches!(it.event, Event::Input { offset, .. } if offset >= log.end))
+    {
+        verdict.incomplete.push(format!("{partition} has lost some of the lab's input"));
+    }
+    // An application with an input may read other topics only once, to restore its state.
+    let is_followed =
+        !starts.is_empty() && (evidence.expected.input.is_none() || evidence.is_input(partition));
     for (stored, delivery) in log.records.iter().zip(&mut deliveries) {
-        let offset = stored.offset;
+        let (offset, acknowledged_us) = (stored.offset, delivery.acknowledged_us);
+        let measure = |until_us: u64, verdict: &mut Verdict| {
+            let wait_us =
+                acknowledged_us.and_then(|it| evidence.wait_us(it.min(until_us), until_us));
+            let Some(wait_ms) = wait_us.map(|it| it as f64 / 1000.0) else { return };
+            verdict.read_gap_ms = Some(wait_ms.max(verdict.read_gap_ms.unwrap_or(0.0)));
+            if let Some(limit) = evidence.expected.read_gap_ms.filter(|it| wait_ms > f64::from(*it))
+            {
+                verdict.add(FindingKind::SlowRead, None, || {
+                    format!("{partition}: offset {offset} waited {wait_ms:.0} ms, and the limit is {limit} ms")
+                });
+            }
+        };
         match (stored.state, delivery.first_us) {
             (State::Aborted, _) if delivery.is_uncommitted => {
                 let example =
@@ -59,7 +78,12 @@ pub(super) fn check(
                 verdict.add(FindingKind::AbortedRead, Some(Cause::ReadUncommitted), example);
             }
             (State::Committed, None) => {
-                let Some(next) = starts.range(offset.saturating_add(1)..).next() else { continue };
+                let Some(next) = starts.range(offset.saturating_add(1)..).next() else {
+                    if let Some(stop_us) = evidence.last_stop_us.filter(|_| is_followed) {
+                        measure(stop_us, verdict);
+                    }
+                    continue;
+                };
                 delivery.is_skipped = true;
                 let cause = latest.contains(next).then_some(Cause::ResetToLatest);
                 verdict.add(FindingKind::Skipped, cause, || {
@@ -68,20 +92,7 @@ pub(super) fn check(
             }
             (State::Committed, Some(at_us)) => {
                 verdict.consumed += 1;
-                let wait_us =
-                    delivery.acknowledged_us.and_then(|it| evidence.wait_us(it.min(at_us), at_us));
-                let Some(wait_ms) = wait_us.map(|it| it as f64 / 1000.0) else { continue };
-                verdict.read_gap_ms = Some(wait_ms.max(verdict.read_gap_ms.unwrap_or(0.0)));
-                if let Some(limit) =
-                    evidence.expected.read_gap_ms.filter(|it| wait_ms > f64::from(*it))
-                {
-                    let example = || {
-                        format!(
-                            "{partition}: offset {offset} waited {wait_ms:.0} ms, and the limit is {limit} ms"
-                        )
-                    };
-                    verdict.add(FindingKind::SlowRead, None, example);
-                }
+                measure(at_us, verdict);
             }
             _ => {}
         }

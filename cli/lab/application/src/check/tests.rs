@@ -229,6 +229,11 @@ fn committed_input_needs_its_output() {
     run(&[1, 2, 3]).passes();
     run(&[1, 3]).finds(Unprocessed, 1, Some(CommitBeforeProcessing));
     run(&[7, 8, 9]).finds(Unprocessed, 3, None);
+    let flushed = pipeline().fetch("in", 0, 3).send(&[1, 3], Some(0)).commit(3, false);
+    flushed.log("out", &[1, 3]).finds(Unprocessed, 1, None);
+    let sent = pipeline().fetch("in", 0, 3).send(&[1, 2, 3], Some(0));
+    let open = sent.log_with("out", &[1, 2, 3], |log| log.records[2].state = State::Open);
+    assert_eq!(open.verdict().reasons(), ["out has records of an open transaction"]);
     let exited = run(&[1]).then(Event::Incomplete { reason: "the application exited".into() });
     assert_eq!(exited.verdict().judgement(), Judgement::Unknown);
 }
@@ -250,7 +255,11 @@ fn duplicate_output_is_explained_by_how_offsets_are_committed() {
 #[test]
 fn missing_evidence_is_never_a_pass() {
     let sent = || Run::new().send(&[1], Some(0));
+    let input =
+        || sent().log("out", &[1]).then(Event::Input { partition: partition("in"), offset: 0 });
     for (verdict, reason) in [
+        (input().verdict(), "in-0 was not read back"),
+        (input().log("in", &[]).verdict(), "in-0 has lost some of the lab's input"),
         (Run::new().verdict(), "the application produced and consumed no record"),
         (sent().verdict(), "out-0 was not read back"),
         (sent().log("out", &[1, 2]).verdict(), "records in the topic out bypassed the proxy"),
@@ -261,4 +270,10 @@ fn missing_evidence_is_never_a_pass() {
             (Judgement::Unknown, vec![reason.into()])
         );
     }
+}
+
+#[test]
+fn a_record_that_is_never_fetched_waits_until_the_application_stops() {
+    let run = Run::new().send(&[1, 2], Some(0)).fetch("out", 0, 1).then(Event::Stop);
+    run.log("out", &[1, 2]).expecting(|it| it.read_gap_ms = Some(1500)).finds(SlowRead, 1, None);
 }

@@ -113,6 +113,10 @@ impl Proxy {
         }
     }
 
+    pub fn has_connections(&self) -> bool {
+        self.shared.open_connections.available_permits() < CONNECTIONS_MAX
+    }
+
     /// Closes all connections, and waits until their requests are in the history.
     pub async fn close(mut self) {
         self.listeners.shutdown().await;

@@ -196,26 +196,31 @@ impl<'a> Repeat<'a> {
         let has_resumed = |it: &Progress| {
             let last = [
                 it.last_acknowledged_us,
+                it.last_committed_us,
                 it.last_fetched_us.filter(|_| has_input || it.last_acknowledged_us.is_none()),
             ];
             last.into_iter().flatten().all(|it| it > recovered_us)
                 && !it.has_pending_writes(recovered_us)
+                && !it.has_stalled_consumer(recovered_us)
         };
-        self.wait_for(application, has_resumed)
-            .await
-            .context("the application did not resume after the faults")?;
+        self.wait_for(application, has_resumed).await.context(
+            "the application did not resume producing, committing or consuming after the faults",
+        )?;
         if let Some(input) = input {
             input.finish().await;
             let consumed = self.wait_for(application, Progress::has_consumed_input).await;
             consumed.context("the application did not consume and commit all input; lower load.rate if it is slow")?;
         }
         // A backlog in the application is not visible, so it gets time to send one.
-        let (caught_up_us, has_output) =
-            (self.recording.now_us(), self.experiment.application.output.is_some());
+        let (caught_up_us, output) = (
+            self.recording.now_us(),
+            self.experiment.application.output.as_deref().unwrap_or_default(),
+        );
         let is_finished = |it: &Progress| {
-            let last_us =
-                it.last_acknowledged_us.filter(|_| has_output).unwrap_or(0).max(caught_up_us);
-            self.recording.now_us() > last_us + QUIET_US && !it.has_pending_writes(last_us)
+            let last_us = it.acknowledged_us.get(output).copied().unwrap_or(0).max(caught_up_us);
+            self.recording.now_us() > last_us + QUIET_US
+                && !it.has_pending_writes(last_us)
+                && !it.has_open_transaction(output)
         };
         self.wait_for(application, is_finished)
             .await
@@ -248,6 +253,15 @@ impl<'a> Repeat<'a> {
         let (topic, group, transactional_id) = self.recording.progress(|it| {
             (it.topic.clone(), it.groups.first().cloned(), it.transactional_id.clone())
         });
+        let Experiment { application: settings, load, .. } = self.experiment;
+        if let Some(topic) =
+            topic.as_ref().filter(|name| settings.all_topics().all(|it| it != *name))
+            && (!load.topic.0.is_empty() || load.replication_factor.is_some())
+        {
+            bail!(
+                "the topic {topic:?} lacks the experiment's topic settings; name it in application.topics"
+            );
+        }
         let targets = Targets {
             system: self.system,
             topology: &self.experiment.topology,
