@@ -74,6 +74,8 @@ pub struct Log {
     /// Files renamed to `.deleted`, each with the monotonic time after which it may be unlinked.
     pub(crate) retired: Vec<(PathBuf, i64)>,
     pub(crate) tail_copies: Vec<TailCopy>,
+    /// Those of `tail_copies` that expire once this log has their offsets again.
+    pub(crate) copies_until_fetched: Vec<TailCopy>,
     /// The offset from which this log may be the only copy of committed records ([`Log::hold`]).
     pub(crate) hold: Option<i64>,
     /// A write or sync failed, so the state on disk is unknown.

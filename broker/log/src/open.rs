@@ -192,6 +192,7 @@ impl Log {
             truncations: 0,
             retired: Vec::new(),
             tail_copies: listing.tail_copies(),
+            copies_until_fetched: Vec::new(),
             hold: listing.offset(directory, directory::HOLD)?,
             has_failed: false,
         };

@@ -82,8 +82,12 @@ impl Log {
         // The flag stays set if a step below fails. The log has a segment at every step, so the
         // call can be retried.
         self.has_failed = true;
+        // The leader may turn out to be corrupt where this log is intact.
+        let bridges =
+            reason == Reason::MissedPurge && self.home.spare_bytes() / 2 >= self.size_bytes();
         loop {
-            self.remove_segment_files(0, &removal)?;
+            let copy = self.remove_segment_files(0, &removal, bridges || reason.keeps_copy())?;
+            self.copies_until_fetched.extend(copy.filter(|_| bridges));
             if self.segments.len() == 1 {
                 break;
             }
@@ -171,7 +175,11 @@ impl Log {
             }
         }
         while self.segments.len() > cut.segment + 1 {
-            self.remove_segment_files(self.segments.len() - 1, removal)?;
+            self.remove_segment_files(
+                self.segments.len() - 1,
+                removal,
+                removal.reason().keeps_copy(),
+            )?;
             self.segments.pop();
         }
         self.segments[cut.segment].truncate(&self.home, cut.position, removal)
@@ -198,17 +206,20 @@ impl Log {
         &mut self,
         index: usize,
         removal: &Removal,
-    ) -> Result<(), StorageError> {
+        keeps_copy: bool,
+    ) -> Result<Option<TailCopy>, StorageError> {
         let (directory, segment) = (&self.home.directory, &self.segments[index]);
         let records = segment_path(directory, segment.base_offset, "log");
         // An I/O error does not show that the file is gone.
         let may_have_records = || records.try_exists().unwrap_or(true) && !records.is_dir();
-        if removal.reason().keeps_copy() && segment.size > 0 && may_have_records() {
-            let copy = self.next_tail_copy(segment.base_offset);
+        let copy = (keeps_copy && segment.size > 0 && may_have_records())
+            .then(|| self.next_tail_copy(segment.base_offset));
+        if let Some(copy) = copy {
             disk::rename_records(&records, &copy.path(directory), removal)?;
             self.tail_copies.push(copy);
         }
-        segment.retire(&self.home, &[], removal)?.iter().try_for_each(|path| disk::remove(path))
+        segment.retire(&self.home, &[], removal)?.iter().try_for_each(|path| disk::remove(path))?;
+        Ok(copy)
     }
 
     fn next_tail_copy(&self, start_offset: i64) -> TailCopy {
@@ -224,8 +235,12 @@ impl Log {
     /// Schedules the deletion of `.truncated` files that have expired or are below the log start
     /// offset.
     pub(crate) fn expire_tail_copies(&mut self, now_ms: i64) -> Result<(), StorageError> {
+        let fetched =
+            self.copies_until_fetched.extract_if(.., |it| it.end_offset <= self.log_end_offset);
+        let fetched = Vec::from_iter(fetched);
         let is_expired = |copy: &mut TailCopy| {
-            copy.end_offset <= self.log_start_offset
+            fetched.contains(copy)
+                || copy.end_offset <= self.log_start_offset
                 || now_ms.saturating_sub(copy.created_ms) > TAIL_COPY_RETENTION_MS
         };
         for copy in self.tail_copies.extract_if(.., is_expired) {

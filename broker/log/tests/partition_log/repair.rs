@@ -433,3 +433,16 @@ fn a_missing_segment_is_repaired_with_its_aborted_transactions() {
     repair_all(log, &source.log);
     assert_eq!(committed_offsets(log), committed_offsets(&source.log));
 }
+
+#[test]
+fn a_log_that_has_missed_a_purge_is_kept_until_it_is_fetched_again() {
+    let (mut follower, leader) = (replica(compacted(1000), 0), replica(compacted(1000), 0));
+    follower.log.truncate_fully_and_start_at(0, partition_log::Reason::MissedPurge).unwrap();
+    for (offsets, kept) in [(0..RECORDS - 1, contents(&leader)), (RECORDS - 1..RECORDS, Vec::new())]
+    {
+        follower.log.append_as_follower(copy(&leader.log, offsets).batches, 0).unwrap();
+        follower.log.delete_old_segments(0, 0).unwrap();
+        let copies = files_of_kind(&follower.directory, "truncated");
+        assert!(copies.iter().map(|it| fs::read(it).unwrap()).eq(kept));
+    }
+}
