@@ -58,7 +58,7 @@ impl Corruption {
         let extent = extent(&directory, &stored, index, known.map(|it| it.offsets.start));
         let batch = CorruptBatch { log, partition: of.clone(), node, offsets, extent };
         let is_known = self.batches.iter().any(|it| it.node == node && it.overlaps(&batch));
-        if is_known || !self.has_intact_copy(cluster, &batch) {
+        if is_known || !self.has_intact_copy(cluster, &batch, 0) {
             return None;
         }
         let (within, len, bits) = match flips_offset {
@@ -96,7 +96,9 @@ impl Corruption {
             let is_due =
                 after_fault || self.replicas[&batch.log] != replicas_of(cluster, batch.log);
             let is_corrupt = || !is_intact(&cluster.replica(batch.node, &batch.partition));
-            if is_due && !self.has_intact_copy(cluster, batch) && is_corrupt() {
+            // A backup that has missed a purged tombstone could bring back deleted keys.
+            let purged = || purged_offset(&cluster.replica(batch.node, &batch.partition));
+            if is_due && !self.has_intact_copy(cluster, batch, purged()) && is_corrupt() {
                 found.push((batch.log, batch.partition.topic.clone()));
             }
         }
@@ -109,13 +111,19 @@ impl Corruption {
         self.batches.iter().map(|it| (it.log, &it.partition, id_of(it.node)))
     }
 
-    fn has_intact_copy(&self, cluster: &Cluster, batch: &CorruptBatch) -> bool {
+    /// A log that has missed a tombstone below `purged` does not count.
+    fn has_intact_copy(&self, cluster: &Cluster, batch: &CorruptBatch, purged: i64) -> bool {
         let nodes = replicas_of(cluster, batch.log).into_iter().map(|id| id as usize - 1);
         nodes.filter(|node| *node != batch.node).any(|node| {
             let is_corrupt = self.batches.iter().any(|it| it.node == node && it.may_hide(batch));
-            let stored = stored_batches(segments_in(&cluster.replica(node, &batch.partition)));
+            let directory = cluster.replica(node, &batch.partition);
+            let end_min = if purged_offset(&directory) < purged { purged } else { 0 };
+            let stored = stored_batches(segments_in(&directory));
             // Compaction may have removed the batch itself.
-            !is_corrupt && stored.iter().any(|(_, _, offsets)| offsets.end >= batch.offsets.end)
+            !is_corrupt
+                && stored
+                    .iter()
+                    .any(|(_, _, offsets)| offsets.end >= batch.offsets.end.max(end_min))
         })
     }
 }
@@ -200,4 +208,9 @@ fn checkpointed_recovery_point(directory: &Path, of: &Partition) -> Option<i64> 
         .ok()?
         .lines()
         .find_map(|it| it.strip_prefix(&prefix)?.parse().ok())
+}
+
+fn purged_offset(directory: &Path) -> i64 {
+    let text = std::fs::read_to_string(directory.join("janus-purged-offset"));
+    text.ok().and_then(|it| it.trim().parse().ok()).unwrap_or(0)
 }

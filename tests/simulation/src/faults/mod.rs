@@ -204,6 +204,7 @@ impl Faults {
             self.active.push((now + if is_trigger { TRIGGER_WINDOW } else { lasts }, what));
             self.review_losses(cluster, evidence);
         }
+        self.restart_repaired_brokers(cluster, evidence);
         self.advance_incident(cluster, evidence);
         if self.active.iter().any(|(_, it)| !is_of_directory(it)) {
             self.last_general_fault = now;
@@ -443,6 +444,9 @@ impl Faults {
             | Trouble::Unreadable { on: of, .. }
             | Trouble::SlowDisk { of, .. } => {
                 cluster.world.set_disk_faults(place(of), DiskFaults::default());
+                if matches!(what, Trouble::BrokenDisk(_) | Trouble::Unreadable { .. }) {
+                    self.storage.failed_disks.insert(place(of));
+                }
                 // Slow writes may have advanced the clock of a node that never yields past the end of the fault.
                 return kernel(|it| it.is_busy(place(of))) != Some(true);
             }

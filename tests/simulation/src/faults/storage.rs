@@ -1,6 +1,7 @@
 //! Injects the storage faults that may exceed the failure model, and tells the checker which partitions lose their
 //! durability guarantee.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::corruption::Corruption;
@@ -16,6 +17,8 @@ use crate::system_calls::kernel;
 pub(super) const TRIGGER_WINDOW: Time = 2 * SECOND;
 /// The scrubber must get every corrupt batch repaired within this time after the last fault.
 const SCRUB_MAX: Time = 15 * SECOND;
+/// When the operator restarts a broker whose disk works again, if the cluster still needs that disk.
+const RESTART_AFTER: Time = 3 * SECOND;
 
 #[derive(Default)]
 pub(super) struct Storage {
@@ -26,6 +29,8 @@ pub(super) struct Storage {
     armed: Vec<(NodeId, Time)>,
     /// Whether a fault has destroyed data since the last review.
     has_destroyed: bool,
+    /// The brokers that have had I/O errors. They may run without one of their log directories.
+    pub(super) failed_disks: BTreeSet<NodeId>,
 }
 
 impl Storage {
@@ -171,6 +176,39 @@ impl Faults {
             let what =
                 format!("{replica} is still corrupt {} s after the last fault", SCRUB_MAX / SECOND);
             evidence.object("scrub", "", what);
+        }
+    }
+
+    /// A failed log directory stays offline until its broker restarts. The operator does that if the directory may have
+    /// the last copy of a partition or of a batch.
+    pub(super) fn restart_repaired_brokers(
+        &mut self,
+        cluster: &mut Cluster,
+        evidence: &mut Evidence,
+    ) {
+        let Storage { history, failed_disks, corruption, .. } = &mut self.storage;
+        let is_due = self.active.is_empty() && now() > self.last_general_fault + RESTART_AFTER;
+        if !(is_due && history.overlap && history.two_directories) || failed_disks.is_empty() {
+            return;
+        }
+        let image = cluster.metadata.image();
+        let is_needed = |node: &NodeId| {
+            let (broker, directories) = (id_of(*node), cluster.directories(*node));
+            let has_two_logs = |name: String| directories.iter().all(|it| it.join(&name).is_dir());
+            image
+                .partitions_on(broker)
+                .any(|it| it.leader.is_none() && it.states.offline.contains(&broker))
+                || corruption
+                    .remaining()
+                    .any(|(_, it, other)| other != broker && has_two_logs(it.directory()))
+        };
+        for node in Vec::from_iter(failed_disks.extract_if(.., is_needed)) {
+            evidence.tell(
+                "operator",
+                format!("restarted broker {} with its repaired disk", id_of(node)),
+            );
+            self.storage.note(cluster, node, Loss::Crash);
+            self.kill_until(&[Machine::Broker(node + 1)], now() + 100 * MILLISECOND, cluster);
         }
     }
 
