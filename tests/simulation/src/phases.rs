@@ -18,12 +18,13 @@ use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::kernel;
 
 pub const HISTORY: &str = "seed 1\ncontrollers 3\ntopic t partitions 1 replicas 1,2,3\n";
-pub const PLANTED: [Phase; 7] = [
+pub const PLANTED: [Phase; 8] = [
     Phase::Detect,
     Phase::Elect,
     Phase::Load,
     Phase::Commit,
     Phase::Publish,
+    Phase::Downtime,
     Phase::IsrRecovery,
     Phase::Client,
 ];
@@ -95,10 +96,14 @@ impl Plant {
             }
             Phase::Commit => run.freeze(&store(active), delay),
             Phase::Publish => run.freeze(&FOLLOWERS, delay),
+            Phase::Downtime => run.restart(FOLLOWERS[1], SECOND + delay),
             Phase::IsrRecovery => {
-                run.cluster.kill(FOLLOWERS[1]);
-                run.wait(SECOND + delay);
-                run.cluster.start(FOLLOWERS[1]);
+                run.restart(FOLLOWERS[1], SECOND);
+                run.until(|events| {
+                    events.iter().any(|it| matches!(it.event, Event::LogsRecovered { .. }))
+                });
+                // The follower is up, but the new leader does not answer its fetches.
+                run.freeze(&[FOLLOWERS[0]], delay);
             }
             _ => probe.backoff.set(Duration::from_nanos(delay)),
         }
@@ -130,6 +135,12 @@ impl Failover {
         nodes
             .find(|it| Server::Controller(id_of(*it)) == server)
             .expect("only controllers are elected")
+    }
+
+    fn restart(&mut self, node: NodeId, downtime: Time) {
+        self.cluster.kill(node);
+        self.wait(downtime);
+        self.cluster.start(node);
     }
 
     fn freeze(&mut self, nodes: &[NodeId], time: Time) {
