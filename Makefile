@@ -157,7 +157,8 @@ switch-model: build-test-programs ## Run the model checker of the mode switch
 
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
-	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress doc-tests differential stream-processors adoption kubernetes
+	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress doc-tests differential stream-processors adoption \
+	    adoption-kraft kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation
@@ -275,6 +276,12 @@ differential: build-test-programs tools-compatibility ## Compare responses with 
 adoption: build-test-programs tools-test ## Adopt a Kafka 3.9 cluster, and return it (root)
 	JANUS_BIN_DIR=$(TESTING) tests/setup/isolate $(PYTHON_HOME)/bin/python -u \
 	    tests/compatibility/adoption.py $(RESULTS)/adoption
+
+adoption-kraft: build-test-programs tools-test ## Adopt Kafka 4.3 and 3.9 clusters in KRaft mode (root)
+	for libs in $(KAFKA_CLIENTS_LIBS) $(KAFKA_ZOOKEEPER_HOME)/libs; do \
+	    JANUS_BIN_DIR=$(TESTING) tests/setup/isolate $(PYTHON_HOME)/bin/python -u \
+	        tests/compatibility/adoption_kraft.py $$libs $(RESULTS)/adoption-kraft || exit 1; \
+	done
 
 # Runs the Flink job on the shop's events, and compares its output with a batch computation.
 flink: build-test-programs flink-job

@@ -21,9 +21,10 @@ use uuid::Uuid;
 use crate::properties;
 
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
-const LOCK: &str = ".lock";
+pub(crate) const LOCK: &str = ".lock";
 /// What Kafka in KRaft mode has beside `meta.properties`, whose format is the same as ours.
-const KRAFT: [&str; 2] = ["__cluster_metadata-0", "bootstrap.checkpoint"];
+pub(crate) const KRAFT_LOG: &str = "__cluster_metadata-0";
+pub(crate) const KRAFT_BOOTSTRAP: &str = "bootstrap.checkpoint";
 
 /// A cluster's name: 16 random bytes as 22 characters of base64url, never starting with a dash (it
 /// could be taken for a flag).
@@ -169,9 +170,9 @@ pub enum DirectoryError {
     )]
     LockedByKafka { path: PathBuf },
     #[error(
-        "{} contains the metadata of an Apache Kafka cluster in KRaft mode ({file}), which Janus \
-         cannot read; the directory was not modified; use an empty directory and migrate the \
-         records with a tool such as MirrorMaker", path.display()
+        "{} contains the metadata of an Apache Kafka cluster in KRaft mode ({file}); the \
+         directory was not modified; take it over with `janus adopt` \
+         (docs/operations/migrate-from-kraft.md), or use an empty directory", path.display()
     )]
     OfKafka { path: PathBuf, file: &'static str },
     #[error(
@@ -260,7 +261,9 @@ pub fn open(
 /// An error for a directory of Apache Kafka in KRaft mode. Its `meta.properties` could be taken for ours;
 /// a broker that does not know the topics would take their records for leftovers.
 pub fn refuse_kafka(directory: &Path) -> Result<(), DirectoryError> {
-    match KRAFT.into_iter().find(|file| directory.join(file).exists()) {
+    // After an adoption, a plain file has the name of the log.
+    let log = directory.join(KRAFT_LOG).is_dir().then_some(KRAFT_LOG);
+    match log.or(directory.join(KRAFT_BOOTSTRAP).exists().then_some(KRAFT_BOOTSTRAP)) {
         Some(file) => Err(DirectoryError::OfKafka { path: directory.into(), file }),
         None => Ok(()),
     }

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::client_properties;
 use crate::directory::{
-    ClusterId, DirectoryError, META_PROPERTIES, format_uuid, lock, parse_uuid, refuse_kafka,
+    ClusterId, DirectoryError, LOCK, META_PROPERTIES, format_uuid, lock, parse_uuid, refuse_kafka,
     unreadable, write,
 };
 
@@ -37,9 +37,21 @@ pub fn identify(directory: &Path) -> Result<Identity, DirectoryError> {
     read(&directory.join(META_PROPERTIES))
 }
 
-/// Fails if a server is running on the directory.
+/// Like [`identify`], for a directory of Kafka in KRaft mode, before or after its adoption.
+pub fn identify_kraft(directory: &Path) -> Result<Identity, DirectoryError> {
+    let path = directory.join(META_PROPERTIES);
+    let identity = read(&path)?;
+    if identity.owner == Owner::Kafka || identity.directory_id.is_none() {
+        let reason = "it needs version=1 and a directory.id".into();
+        let advice = "run this node once with Kafka 3.9 or later in KRaft mode";
+        return Err(DirectoryError::Inaccessible { path, reason, advice });
+    }
+    Ok(identity)
+}
+
+/// Fails if a server is running on the directory. Creates no file.
 pub fn check_unused(directory: &Path) -> Result<(), DirectoryError> {
-    lock(directory).map(drop)
+    if directory.join(LOCK).exists() { lock(directory).map(drop) } else { Ok(()) }
 }
 
 /// Does nothing if `to` has it already. `new_id` is used if the directory has never had an id.

@@ -24,6 +24,7 @@ pub mod initial_users;
 pub mod kafka_directory;
 mod key;
 mod keys;
+pub mod kraft_directory;
 mod listener_keys;
 mod listeners;
 mod loader;

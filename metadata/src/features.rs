@@ -27,6 +27,9 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// 1: the consumer group protocol of KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
 
+/// Tools derive the Kafka release from this feature.
+pub const METADATA_VERSION: &str = "metadata.version";
+
 /// The formats of releases that predate feature levels. Metadata without finalized levels is at
 /// this level.
 pub const INITIAL: Level = 1;
@@ -51,6 +54,19 @@ pub const TABLE: Table = Table(&[
     Row { feature: JANUS_VERSION, level: REPLICA_STATES, requires: REPLICA_STATES },
 ]);
 
+/// Kafka's other features, at the levels that describe Janus. They are never stored.
+pub const FIXED: [Fixed; 5] = [
+    Fixed { feature: METADATA_VERSION, level: 30, reason: "Janus implements Kafka 4.3-IV0" },
+    Fixed {
+        feature: "eligible.leader.replicas.version",
+        level: 1,
+        reason: "Janus always tracks eligible leader replicas",
+    },
+    Fixed { feature: "kraft.version", level: 0, reason: "voters are changed with `janus quorum`" },
+    Fixed { feature: "share.version", level: 0, reason: "Janus has no share groups" },
+    Fixed { feature: "streams.version", level: 0, reason: "Janus has no streams groups" },
+];
+
 /// Names of Kafka's internal topics that a broker without feature levels auto-creates as ordinary
 /// topics.
 pub const RESERVED_TOPICS: [&str; 2] = ["__transaction_state", "__share_group_state"];
@@ -62,6 +78,14 @@ pub struct Row {
     pub level: Level,
     /// The `janus.version` that introduced this level.
     pub requires: Level,
+}
+
+/// A feature whose level cannot change.
+#[derive(Clone, Copy, Debug)]
+pub struct Fixed {
+    pub feature: &'static str,
+    pub level: Level,
+    pub reason: &'static str,
 }
 
 /// The known features and their levels.

@@ -11,6 +11,7 @@
 //! that every store must pass. Nothing here uses a clock, a socket or a random number
 //! (`clippy.toml` enforces that).
 
+pub mod adopted;
 pub mod can_stop;
 pub mod codec;
 mod commit;

@@ -71,10 +71,11 @@ def read(topic: str, isolation: str = "read_committed", user: str = "admin", par
 class Clients:
     """A transactional producer and a group's consumer that are never restarted."""
 
-    def __init__(self) -> None:
+    def __init__(self, protocol: str = "classic") -> None:
         timeouts = {"transaction.timeout.ms": 600_000}
         self.producer = Producer(client("alice") | {"transactional.id": "live"} | timeouts)
-        self.consumer = Consumer(client("alice") | {"group.id": "live", "auto.offset.reset": "earliest"})
+        group = {"group.id": "live", "group.protocol": protocol, "auto.offset.reset": "earliest"}
+        self.consumer = Consumer(client("alice") | group)
         self.committed, self.longest_wait = 0, 0.0
         self.consumed: set[int] = set()
         self.errors: list[BaseException] = []
@@ -185,7 +186,7 @@ class Adoption:
             yield
             for group in groups:
                 directories = [self.root / name for name in group]
-                for directory in directories:
+                for directory in filter(is_running, directories):
                     os.kill(int((directory / "pid").read_text()), signal.SIGTERM)
                 wait_until("the servers to stop", lambda waiting=directories: not any(map(is_running, waiting)))
 

@@ -55,6 +55,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("metadata-raft", &["config", "metadata", "grpc", "probe"]),
     ("metadata-zookeeper", &["config", "metadata", "probe"]),
     ("metadata-copy", &["grpc", "metadata"]),
+    ("metadata-kraft", &["kafka", "metadata", "records"]),
     ("recovery", &["grpc", "metadata", "metadata-copy"]),
     ("controller-core", &["config", "grpc", "metadata", "metadata-copy", "probe", "telemetry"]),
     (
@@ -126,6 +127,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "metadata-copy",
             "recovery",
             // `janus adopt` examines a stopped server's files and ensemble.
+            "metadata-kraft",
             "metadata-zookeeper",
             "partition-log",
             "startup",
@@ -163,10 +165,11 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// The files that may rename, and why.
-const RENAMES: [(&str, &str); 5] = [
+const RENAMES: [(&str, &str); 6] = [
     ("config/atomic-file/src/lib.rs", "replaces files for all other crates"),
     ("broker/log/src/disk.rs", "the files of logs have their own rules for removal"),
     ("broker/src/control/checkpoint.rs", "keeps the checkpoint from before a recovery"),
+    ("config/src/kraft_directory.rs", "keeps the metadata log of an adopted cluster"),
     ("controller/src/stores.rs", "keeps the log of a previous quorum"),
     ("telemetry/src/rotation.rs", "rotates log files"),
 ];

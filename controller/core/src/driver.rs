@@ -16,9 +16,10 @@ use tracing::{info, warn};
 use metadata::control::{RegisterBroker, check_disruption};
 use metadata::features::{Build, Levels};
 use metadata::identity::{Conflict, ConflictKind, digest};
+use metadata::switch::FIRST_GENERATION;
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, CommitError, Controller, ControllerEpoch, Defaults,
-    Leadership, Listener, MetadataStore, Outcome, Record, TermStart, Uuid, decide,
+    Leadership, Listener, MetadataStore, Offset, Outcome, Record, TermStart, Uuid, decide,
 };
 
 use crate::access::AccessOptions;
@@ -205,6 +206,20 @@ impl Driver {
         }
     }
 
+    /// Adopted metadata is imported before the identity check, in which brokers with Kafka's logs
+    /// would reject an empty store.
+    async fn load(&self, epoch: ControllerEpoch) -> Result<(Offset, ClusterImage), CommitError> {
+        let (offset, image) = self.store.load().await?;
+        if let Bootstrap { peers: Some(peers), adopted: Some(adopted) } = &self.bootstrap
+            && image.cluster_id.is_none()
+            && epoch.generation == FIRST_GENERATION
+        {
+            crate::adoption::import(adopted, peers, epoch).await?;
+            return self.store.load().await;
+        }
+        Ok((offset, image))
+    }
+
     async fn lead(
         &mut self,
         epoch: ControllerEpoch,
@@ -212,7 +227,7 @@ impl Driver {
     ) -> StepDown {
         let started = Instant::now();
         let loaded = tokio::select! {
-            loaded = self.store.load() => loaded,
+            loaded = self.load(epoch) => loaded,
             changed = leadership.changed() => {
                 leadership.mark_changed();
                 return changed.map_or(StepDown::Shutdown, |()| StepDown::Lost);

@@ -6,22 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use futures::future::join_all;
 use mutants::Mutant;
-use tokio::time::timeout;
 use tracing::info;
 
-use grpc::{DescribeQuorumReply, DescribeQuorumRequest};
+use metadata::adopted::AdoptedMetadata;
 use metadata::control::{Report, Server, UpdateFeatures};
 use metadata::features::{Build, INITIAL, JANUS_VERSION, Level, Levels, TABLE, level_of};
 use metadata::{ClusterImage, Command, ControllerId, Uuid};
 
 use crate::peers::Peers;
 use crate::watch::Connections;
-
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn to_wire(build: &Build) -> grpc::Build {
     grpc::Build { id: build.id.clone(), max_level: build.max_level.into() }
@@ -34,16 +30,20 @@ pub(crate) fn from_wire(build: Option<grpc::Build>) -> Build {
 
 /// Chooses the feature levels of a new cluster. The default is a controller without peers.
 #[derive(Default)]
-pub struct Bootstrap(pub(crate) Option<Peers>);
+pub struct Bootstrap {
+    pub(crate) peers: Option<Peers>,
+    /// What an empty store starts with instead, if the cluster is adopted from KRaft.
+    pub(crate) adopted: Option<AdoptedMetadata>,
+}
 
 impl Bootstrap {
     /// The first command of a new cluster: the highest levels that all responding quorum members
     /// accept.
     pub(crate) async fn command(&self, build: &Build, pinned: &Levels) -> Command {
         let mut level = build.max_level;
-        if let Some(peers) = &self.0 {
-            let members = members(peers);
-            let probes = members.iter().map(|(id, endpoint)| probe(peers, *id, endpoint));
+        if let Some(peers) = &self.peers {
+            let members = peers.members();
+            let probes = members.iter().map(|(id, endpoint)| peers.probe(*id, endpoint));
             for reply in join_all(probes).await.into_iter().flatten() {
                 level =
                     Level::try_from(reply.bootstrap_level).unwrap_or(level).clamp(INITIAL, level);
@@ -100,7 +100,7 @@ impl Builds {
     ) -> BTreeMap<Server, Option<Report>> {
         let mut endpoints: BTreeMap<ControllerId, String> =
             image.controllers.values().map(|it| (it.id, it.endpoint.clone())).collect();
-        endpoints.extend(members(&self.peers));
+        endpoints.extend(self.peers.members());
         let probes = endpoints.iter().map(|(id, endpoint)| async move {
             let server = Server::Controller(*id);
             let incarnation = server.incarnation(image);
@@ -126,12 +126,12 @@ impl Builds {
         if id == self.peers.me {
             return Some(self.own.clone());
         }
-        probe(&self.peers, id, endpoint).await.map(|reply| from_wire(reply.build))
+        self.peers.probe(id, endpoint).await.map(|reply| from_wire(reply.build))
     }
 
     /// The finalized levels, and the build with which each server last registered.
     pub(crate) fn describe(&self, image: &ClusterImage) -> grpc::ClusterFeatures {
-        let members = members(&self.peers).into_keys().map(Server::Controller);
+        let members = self.peers.members().into_keys().map(Server::Controller);
         let servers: BTreeSet<Server> = Server::registered(image).chain(members).collect();
         let reported = self.lock();
         let describe = |server: Server| {
@@ -158,20 +158,4 @@ impl Builds {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Server, (Uuid, Build)>> {
         self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The endpoints of the other raft members or ZooKeeper candidates.
-fn members(peers: &Peers) -> BTreeMap<ControllerId, String> {
-    let members = peers.quorum.state().members.into_iter();
-    members.filter(|it| it.id != peers.me).map(|it| (it.id, it.endpoint)).collect()
-}
-
-async fn probe(peers: &Peers, id: ControllerId, endpoint: &str) -> Option<DescribeQuorumReply> {
-    let request =
-        DescribeQuorumRequest { cluster_id: peers.cluster_id.to_string(), ..Default::default() };
-    let reply = async {
-        let mut client = peers.connect_to(&peers.address(id, endpoint)).await.ok()?;
-        Some(client.describe_quorum(request).await.ok()?.into_inner())
-    };
-    timeout(PROBE_TIMEOUT, reply).await.ok()?.filter(|reply| reply.answered_by == id)
 }

@@ -18,6 +18,7 @@
 //! persists them.
 
 pub mod access;
+mod adoption;
 pub mod batch;
 pub mod broker_ports;
 mod can_stop;

@@ -115,6 +115,10 @@ impl Node {
         let (heartbeats, healing) = (Arc::new(heartbeats), Arc::new(Healing::default()));
         let (connections, publication) = (Connections::default(), Arc::new(Publication::default()));
         let store_guard = Arc::new(StoreGuard::new(publication.clone(), connections.clone()));
+        let adopted = match checkpoint.as_ref().and_then(CheckpointFile::unused_directory) {
+            Some(directory) => crate::adoption::read(directory, &cluster_id)?,
+            None => None,
+        };
         let monitor = Monitor::open(store_guard.clone(), multiplexer.clone(), checkpoint);
         let ports =
             BrokerPorts::new(options.inter_broker_listener.clone(), options.addresses.clone());
@@ -163,6 +167,7 @@ impl Node {
                 value: it.value.clone(),
                 is_default: it.is_default,
             })),
+            adopted: adopted.as_ref().map(|it| it.end),
             collection: Collection::new(options.defaults.unclean_recovery_timeout),
         };
         let guard = Guard::new(secret.clone(), &cluster_id);
@@ -194,7 +199,7 @@ impl Node {
         }
         let driver = Driver {
             options,
-            bootstrap: Bootstrap(Some(peers.clone())),
+            bootstrap: Bootstrap { peers: Some(peers.clone()), adopted },
             store: quorum.store(),
             requests,
             urgent,

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grpc::DescribeModeRequest;
 use grpc::auth::Credentials;
 use grpc::client::{ConnectError, ControllerClient, connect};
+use grpc::{DescribeModeRequest, DescribeQuorumReply, DescribeQuorumRequest};
 use metadata::ControllerId;
+use tokio::time::timeout;
 use tonic::{Code, Request};
 
 use crate::quorum::Quorum;
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay after the wrong server responds at a controller's address. It keeps callers that retry
 /// immediately from flooding the log while a host name is stale.
 const WRONG_PEER_BACKOFF: Duration = Duration::from_millis(500);
@@ -42,6 +44,27 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
+    /// The endpoints of the other raft members or ZooKeeper candidates.
+    pub(crate) fn members(&self) -> BTreeMap<ControllerId, String> {
+        let members = self.quorum.state().members.into_iter();
+        members.filter(|it| it.id != self.me).map(|it| (it.id, it.endpoint)).collect()
+    }
+
+    /// The view of one controller, if it responds in time.
+    pub(crate) async fn probe(
+        &self,
+        id: ControllerId,
+        endpoint: &str,
+    ) -> Option<DescribeQuorumReply> {
+        let request =
+            DescribeQuorumRequest { cluster_id: self.cluster_id.to_string(), ..Default::default() };
+        let reply = async {
+            let mut client = self.connect_to(&self.address(id, endpoint)).await.ok()?;
+            Some(client.describe_quorum(request).await.ok()?.into_inner())
+        };
+        timeout(PROBE_TIMEOUT, reply).await.ok()?.filter(|reply| reply.answered_by == id)
+    }
+
     /// The other controllers that could be active.
     pub(crate) fn others(&self) -> Vec<ControllerId> {
         let members = self.quorum.state().members.into_iter();

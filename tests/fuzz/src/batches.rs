@@ -69,7 +69,7 @@ fn count_records(batch: &Bytes) -> Result<usize, records::BatchError> {
 }
 
 /// A mutation would almost never get past the length and the CRC.
-fn with_valid_checksum(input: &[u8]) -> Option<Bytes> {
+pub(crate) fn with_valid_checksum(input: &[u8]) -> Option<Bytes> {
     let mut batch = Some(input.to_vec()).filter(|it| it.len() >= HEADER_BYTES)?;
     batch[LENGTH].copy_from_slice(&((input.len() - LOG_OVERHEAD_BYTES) as u32).to_be_bytes());
     batch[CRC].copy_from_slice(&records::crc32c(&input[CRC.end..]).to_be_bytes());

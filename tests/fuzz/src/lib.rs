@@ -8,6 +8,7 @@ mod framing;
 mod groups;
 mod jaas;
 mod jwks;
+mod kraft_log;
 mod properties;
 mod providers;
 mod requests;
@@ -28,7 +29,7 @@ pub struct Target {
     heap_bytes: u64,
 }
 
-pub static TARGETS: [Target; 9] = [
+pub static TARGETS: [Target; 10] = [
     Target {
         name: "requests",
         seeds: requests::seeds,
@@ -43,6 +44,12 @@ pub static TARGETS: [Target; 9] = [
         heap_bytes: 16 * MIB,
     },
     Target { name: "groups", seeds: groups::seeds, parse: groups::parse, heap_bytes: 16 * MIB },
+    Target {
+        name: "kraft-log",
+        seeds: kraft_log::seeds,
+        parse: kraft_log::parse,
+        heap_bytes: 4 * MIB,
+    },
     Target { name: "sasl", seeds: sasl::seeds, parse: sasl::parse, heap_bytes: MIB },
     Target { name: "providers", seeds: providers::seeds, parse: providers::parse, heap_bytes: MIB },
     Target { name: "jwks", seeds: jwks::seeds, parse: jwks::parse, heap_bytes: MIB },

@@ -3,6 +3,7 @@
 mod access;
 mod addresses;
 mod administration;
+mod adoption;
 mod answers;
 mod apache;
 mod authentication;

@@ -4,12 +4,15 @@ use std::path::Path;
 
 use client::words::plural;
 use config::{Usage, known_key, topic_key, validate_broker_config, validate_topic_config};
-use metadata::features::{GROUP_VERSION, TRANSACTION_VERSION};
+use metadata::features::{GROUP_VERSION, METADATA_VERSION, TRANSACTION_VERSION, level_of};
 use metadata::{ClusterImage, ConfigResource, Partition};
+use metadata_kraft::KraftMetadata;
 use metadata_zookeeper::Handover;
 use partition_log::{PartitionDirectory, checkpoint, find_legacy_segment};
 use security::{AclBinding, Operation, Permission, ResourceType};
 use serde::Serialize;
+
+use super::translation::{Properties, Source, Translation};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Findings {
@@ -34,7 +37,96 @@ fn allows_deleting_all_topics(acl: &AclBinding) -> bool {
         && matches!(acl.entry.operation, Operation::All | Operation::Delete)
 }
 
+pub(super) fn is_kafka_3(metadata: &KraftMetadata) -> bool {
+    const KAFKA_4_0_IV0: i16 = 22;
+    level_of(&metadata.features, METADATA_VERSION) < KAFKA_4_0_IV0
+}
+
 impl Findings {
+    pub(super) fn of_node_id(&mut self, kafka: &Properties, key: &str, found: i32) {
+        let configured = kafka.get(key).and_then(|it| it.parse::<i32>().ok());
+        if let Some(id) = configured.filter(|it| *it >= 0 && *it != found) {
+            self.blockers.push(format!("{key} is {id}, but log.dirs belongs to broker {found}"));
+        }
+    }
+
+    /// Without the newer keys, Kafka 2.8 takes its address from these.
+    pub(super) fn of_legacy_address(&mut self, kafka: &Properties) {
+        for (old, default, new) in [
+            ("port", "9092", "listeners"),
+            ("host.name", "", "listeners"),
+            ("advertised.port", "", "advertised.listeners"),
+            ("advertised.host.name", "", "advertised.listeners"),
+        ] {
+            if kafka.get(old).is_some_and(|it| it != default) && !kafka.contains_key(new) {
+                self.blockers.push(format!(
+                    "Janus ignores {old}, so the broker's address may change; state it with --set {new}=..."
+                ));
+            }
+        }
+    }
+
+    pub(super) fn of_translation(&mut self, translation: &Translation) {
+        if !translation.dropped.is_empty() {
+            let keys = translation.dropped.join(", ");
+            self.warnings.push(format!("these keys have no effect and are left out: {keys}"));
+        }
+    }
+
+    /// What clients and tools will see change. The cluster does not know which of them are affected.
+    pub(super) fn of_clients(&mut self, source: Source) {
+        if source != Source::Kraft4 {
+            self.warnings.push(
+                "clients will lose the old request versions that Kafka 4 removed (KIP-896), such as Produce below 3, \
+                 Fetch below 4 and ListOffsets 0; Java clients need 2.1 or later; Kafka 3.7 and later count such \
+                 requests in the metric DeprecatedRequestsPerSec"
+                    .into(),
+            );
+        }
+        let lost = match source {
+            Source::ZooKeeper => "JMX and metric reporters",
+            Source::Kraft3 | Source::Kraft4 => "JMX, metric reporters and --bootstrap-controller",
+        };
+        self.warnings.push(format!("tools will lose {lost}; see docs/reference/compatibility.md"));
+    }
+
+    pub(super) fn of_kraft(&mut self, metadata: &KraftMetadata, has_authorizer: bool) {
+        let image = &metadata.image;
+        for what in &metadata.unsupported {
+            self.blockers
+                .push(format!("the cluster has {what}; complete or remove that with Kafka"));
+        }
+        if !image.acls.is_empty() && !has_authorizer {
+            self.blockers.push(
+                "the cluster has ACLs, but authorizer.class.name is not set; set it, or delete the ACLs".into(),
+            );
+        }
+        if level_of(&metadata.features, "share.version") > 0 {
+            self.warnings.push(
+                "share consumers will stop working; `kafka-groups --list` shows whether there are share groups".into(),
+            );
+        }
+        if level_of(&metadata.features, "streams.version") > 0 {
+            self.warnings
+                .push("clients with group.protocol=streams will need the classic protocol".into());
+        }
+        let defaults = image.configs.get(&ConfigResource::BrokerDefault);
+        if defaults.is_none_or(|it| !it.contains_key("min.insync.replicas")) {
+            self.warnings.push(
+                "min.insync.replicas has no dynamic default, so it must be the same in the files of all nodes".into(),
+            );
+        }
+        self.of_image_for_janus(image);
+    }
+
+    /// Stopping a cluster shrinks its ISRs, so this applies only while it runs.
+    pub(super) fn of_running_replicas(&mut self, image: &ClusterImage) {
+        if let Some(behind) = partitions(image, |it| it.isr.len() < it.replicas.len()) {
+            self.blockers
+                .push(format!("replicas are out of sync ({behind}); wait until they catch up"));
+        }
+    }
+
     pub(super) fn of_ensemble_for_janus(&mut self, handover: &Handover, has_authorizer: bool) {
         let image = &handover.image;
         if image.cluster_id.is_none() {
@@ -59,14 +151,8 @@ impl Findings {
                  replace it with the operations that are needed"
 ));
         }
-        if let Some(moving) = partitions(image, is_moving) {
-            self.blockers.push(format!("reassignments are in progress ({moving}); wait for them"));
-        }
         if handover.kafka_is_running {
-            if let Some(behind) = partitions(image, |it| it.isr.len() < it.replicas.len()) {
-                self.blockers
-                    .push(format!("replicas are out of sync ({behind}); wait until they catch up"));
-            }
+            self.of_running_replicas(image);
             if handover.used_by_janus {
                 self.warnings.push(
                     "Janus has used this ensemble before and will reject Kafka's changes until you accept them; see \
@@ -74,6 +160,13 @@ impl Findings {
                         .into(),
                 );
             }
+        }
+        self.of_image_for_janus(image);
+    }
+
+    fn of_image_for_janus(&mut self, image: &ClusterImage) {
+        if let Some(moving) = partitions(image, is_moving) {
+            self.blockers.push(format!("reassignments are in progress ({moving}); wait for them"));
         }
         for (resource, values) in &image.configs {
             for (key, value) in values.iter() {
@@ -98,7 +191,7 @@ impl Findings {
         let definition = topic_key(key).or(known_key(key));
         if definition.is_some_and(|it| it.is_sensitive()) {
             self.blockers.push(format!(
-                "{owner} has the dynamic password {key}, which only Kafka can decrypt; move it into the broker's file"
+                "{owner} has the dynamic password {key}, which Janus cannot use; move it into the broker's file"
             ));
         } else if let Err(reason) = checked {
             self.warnings.push(format!("{owner}: {key} will be ignored: {reason}"));
@@ -190,6 +283,7 @@ impl Findings {
                 ));
             } else if let Some(PartitionDirectory::Partition { .. }) =
                 PartitionDirectory::parse(&name)
+                && path.is_dir()
             {
                 match find_legacy_segment(&path) {
                     Ok(None) => {}
@@ -253,6 +347,19 @@ mod tests {
         assert!(out_of_sync.contains("orders-0") && password.contains("ssl.key.password"));
         assert!(!password.contains("encrypted"));
         assert!(findings.warnings[0].starts_with("topic orders: segment.bytes will be ignored"));
+    }
+
+    #[test]
+    fn an_address_in_the_keys_of_kafka_2_blocks_until_it_is_restated() {
+        let blockers = |pairs: &[(&str, &str)]| {
+            let mut findings = Findings::default();
+            findings
+                .of_legacy_address(&pairs.iter().map(|it| (it.0.into(), it.1.into())).collect());
+            findings.blockers.len()
+        };
+        assert_eq!(blockers(&[("port", "6667"), ("advertised.host.name", "a")]), 2);
+        assert_eq!(blockers(&[("port", "6667"), ("listeners", "PLAINTEXT://:6667")]), 0);
+        assert_eq!(blockers(&[("port", "9092")]), 0);
     }
 
     #[test]

@@ -1,6 +1,7 @@
-//! `janus adopt`: takes over a Kafka cluster on ZooKeeper in place, and gives it back.
+//! `janus adopt`: takes over a Kafka cluster in place, and gives it back.
 
 mod findings;
+mod kraft;
 mod translation;
 mod verify;
 
@@ -10,16 +11,16 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use client::words::plural;
 use cluster::secure::write_private;
-use config::directory::{self, DirectoryError};
+use config::directory::{self, ClusterId, DirectoryError};
 use config::kafka_directory::{self, Identity, Owner};
-use config::{Role, Server, parse_host_port, setting};
+use config::{Role, Server, kraft_directory, parse_host_port, setting};
 use metadata_zookeeper::{Handover, ZooKeeperConfig, inspect_handover};
 use serde_json::json;
 use startup::Security;
 use uuid::Uuid;
 
 use self::findings::Findings;
-use self::translation::{Additions, Properties, Translation, render};
+use self::translation::{Additions, Properties, Source, Translation, list, render};
 use super::voters::parse_voter;
 use crate::arguments::Common;
 use crate::{Told, Usage};
@@ -27,7 +28,7 @@ use crate::{Told, Usage};
 const UNPROTECTED: &str = "janus.zookeeper.allow.unprotected.credentials";
 const ZOOKEEPER_TIMEOUT_MS: u32 = 10_000;
 
-/// Take over an Apache Kafka cluster that runs on ZooKeeper, or give it back
+/// Take over an Apache Kafka cluster, or give it back
 #[derive(Debug, Subcommand)]
 pub(crate) enum Adopt {
     Plan(Plan),
@@ -36,13 +37,13 @@ pub(crate) enum Adopt {
     Undo(Undo),
 }
 
-/// Check whether Janus can replace the Kafka broker on this machine; changes nothing
+/// Check whether Janus can replace the Kafka server on this machine; changes nothing
 ///
 /// The exit status is 1 if something blocks it.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus adopt plan --config /etc/kafka/server.properties")]
 pub(crate) struct Plan {
-    /// The Kafka broker's configuration file
+    /// The Kafka server's configuration file
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// Add or replace a setting of that file; an empty value removes it
@@ -50,7 +51,7 @@ pub(crate) struct Plan {
     set: Vec<String>,
 }
 
-/// Write this machine's configuration files, and give the stopped Kafka broker's directories to Janus
+/// Write this machine's configuration files, and give the stopped Kafka server's directories to Janus
 ///
 /// Needs the cluster secret as --secret-file, at the path where the servers will read it.
 #[derive(Debug, Args)]
@@ -65,7 +66,7 @@ pub(crate) struct Prepare {
     /// All controllers of the cluster, with IDs that no broker has; must be the same on all machines
     #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', required = true, value_parser = parse_voter)]
     controllers: Vec<(i32, String)>,
-    /// The one of them that runs on this machine, if any
+    /// The one of them that runs on this machine, if any; from KRaft, the one that replaces this voter
     #[arg(long, value_name = "ID")]
     controller: Option<i32>,
     /// Data directory of that controller
@@ -76,13 +77,14 @@ pub(crate) struct Prepare {
     out: PathBuf,
 }
 
-/// Give the stopped Janus broker's directories to Apache Kafka 3.9
+/// Give the stopped Janus server's directories back to Apache Kafka
 ///
 /// Names whatever Kafka could not read. The exit status is 1, and nothing is changed, if something blocks it.
+/// A cluster can return to KRaft only until its first Janus broker starts.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus adopt undo --config /etc/janus/broker.properties")]
 pub(crate) struct Undo {
-    /// The Janus broker's configuration file
+    /// The Janus broker's configuration file; to return to KRaft, the Kafka server's
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// The ensemble and chroot [default: zookeeper.connect in that file]
@@ -105,12 +107,17 @@ impl Adopt {
 }
 
 /// The keys whose values the adoption itself needs.
-const INTERPRETED_KEYS: [&str; 7] = [
+const INTERPRETED_KEYS: [&str; 12] = [
     "broker.id",
+    "controller.listener.names",
+    "controller.quorum.voters",
     "inter.broker.listener.name",
     "listener.security.protocol.map",
     "log.dir",
     "log.dirs",
+    "metadata.log.dir",
+    "node.id",
+    "process.roles",
     "security.inter.broker.protocol",
     "zookeeper.connect",
 ];
@@ -127,12 +134,32 @@ struct Examined {
     findings: Findings,
 }
 
+/// The new configuration files and their contents.
+struct Files(Vec<(PathBuf, String)>);
+
+impl Files {
+    fn write(&self) -> Result<()> {
+        self.0.iter().try_for_each(|(path, text)| write_private(path, text))
+    }
+}
+
+impl std::fmt::Display for Files {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let paths = Vec::from_iter(self.0.iter().map(|(path, _)| path.display().to_string()));
+        f.write_str(&paths.join(" and "))
+    }
+}
+
 impl Plan {
     async fn run(self, common: &Common) -> Result<()> {
         let scratch = tempfile::tempdir()?;
         let secret = scratch.path().join("secret");
         write_private(&secret, &Uuid::new_v4().to_string())?;
-        let examined = self.examine(&[(i32::MAX, "localhost:9093".into())], &secret).await?;
+        let (kafka, controllers) = (self.properties()?, [(i32::MAX, "localhost:9093".into())]);
+        if is_kraft(&kafka) {
+            return kraft::Node::new(kafka)?.plan(common, &controllers, &secret).await;
+        }
+        let examined = Self::examine(kafka, &controllers, &secret).await?;
         report(common, &examined.findings, || {
             let image = examined.handover.as_ref().map(|it| it.image.clone()).unwrap_or_default();
             format!(
@@ -145,26 +172,24 @@ impl Plan {
         })
     }
 
-    async fn examine(&self, controllers: &[(i32, String)], secret_file: &Path) -> Result<Examined> {
-        let kafka = self.properties()?;
-        let listed = kafka.get("log.dirs").or(kafka.get("log.dir"));
-        let listed = listed.map_or("/tmp/kafka-logs", String::as_str).split(',');
-        let directories = Vec::from_iter(listed.map(|it| PathBuf::from(it.trim())));
-        let identity = identify(&directories)?;
+    async fn examine(
+        kafka: Properties,
+        controllers: &[(i32, String)],
+        secret_file: &Path,
+    ) -> Result<Examined> {
+        let directories = log_dirs(&kafka);
+        let identity = identify(&directories, kafka_directory::identify)?;
         let mut findings = Findings::default();
-        let configured = kafka.get("broker.id").and_then(|it| it.parse::<i32>().ok());
-        if let Some(id) = configured.filter(|it| *it >= 0 && *it != identity.node_id) {
-            let found = identity.node_id;
-            findings
-                .blockers
-                .push(format!("broker.id is {id}, but log.dirs belongs to broker {found}"));
-        }
-        let additions = Additions { broker_id: identity.node_id, controllers, secret_file };
+        findings.of_node_id(&kafka, "broker.id", identity.node_id);
+        findings.of_legacy_address(&kafka);
+        let additions = Additions {
+            source: Source::ZooKeeper,
+            broker_id: identity.node_id,
+            controllers,
+            secret_file,
+        };
         let mut translation = Translation::new(kafka, &additions);
-        if !translation.dropped.is_empty() {
-            let keys = translation.dropped.join(", ");
-            findings.warnings.push(format!("these keys have no effect and are left out: {keys}"));
-        }
+        findings.of_translation(&translation);
         let mut ports = Vec::new();
         let broker = translation.broker();
         let inspected = async {
@@ -201,6 +226,7 @@ impl Plan {
         let is_stopped =
             handover.as_ref().is_some_and(|it| !it.kafka_is_running && it.janus_session.is_none());
         directories.iter().for_each(|it| findings.of_directory(it, is_stopped));
+        findings.of_clients(Source::ZooKeeper);
         Ok(Examined { identity, directories, translation, handover, ports, findings })
     }
 
@@ -216,10 +242,13 @@ impl Plan {
         let mut resolved = config::providers::resolve_all(&properties, config::environment())
             .map_err(|error| Usage::new(format!("{}: {error}", self.config.display())))?;
         properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));
-        if properties.contains_key("process.roles") || !properties.contains_key("zookeeper.connect")
-        {
+        if is_kraft(&properties) {
+            // The controller's listeners are removed from these lists.
+            let lists = ["listeners", "advertised.listeners"];
+            properties.extend(lists.iter().filter_map(|key| resolved.remove_entry(*key)));
+        } else if !properties.contains_key("zookeeper.connect") {
             return Err(Usage::new(format!(
-                "{} does not configure a Kafka broker in ZooKeeper mode; only those can be adopted",
+                "{} has neither process.roles nor zookeeper.connect; name a Kafka server's file",
                 self.config.display()
             ))
             .into());
@@ -236,9 +265,13 @@ impl Prepare {
                  every machine",
             )
         })?;
-        let own = self.own_controller()?;
+        self.own_controller()?;
+        let kafka = self.source.properties()?;
+        if is_kraft(&kafka) {
+            return kraft::Node::new(kafka)?.prepare(common, &self, &secret_file).await;
+        }
         let Examined { identity, directories, translation, handover, ports, mut findings } =
-            self.source.examine(&self.controllers, &secret_file).await?;
+            Plan::examine(kafka, &self.controllers, &secret_file).await?;
         if handover.as_ref().is_some_and(|it| it.kafka_is_running) {
             findings.blockers = vec![
                 "Apache Kafka is running on this ensemble; stop all of its brokers, and let their sessions expire".into(),
@@ -252,9 +285,32 @@ impl Prepare {
             }
         }
         check_unused(&directories, &mut findings);
+        let broker = Some(render(&translation.broker()));
+        let files = self.files(broker, &translation, &directories, &ports, &mut findings)?;
+        if findings.blockers.is_empty() {
+            self.format_controller(identity.cluster_id)?;
+            files.write()?;
+            for directory in &directories {
+                kafka_directory::hand_over(directory, Owner::Janus, Uuid::new_v4())?;
+            }
+        }
+        report(common, &findings, || {
+            format!("broker {} is ready for Janus; wrote {files}", identity.node_id)
+        })
+    }
+
+    /// Checks the new files against existing ones, and against Kafka's directories and ports.
+    fn files(
+        &self,
+        broker: Option<String>,
+        translation: &Translation,
+        directories: &[PathBuf],
+        ports: &[u16],
+        findings: &mut Findings,
+    ) -> Result<Files> {
         let controller_dir = std::path::absolute(&self.controller_dir)?;
-        let mut files = vec![(self.out.join("broker.properties"), render(&translation.broker()))];
-        if let Some((id, endpoint)) = own {
+        let mut files = Vec::from_iter(broker.map(|it| (self.out.join("broker.properties"), it)));
+        if let Some((id, endpoint)) = self.own_controller()? {
             if directories.iter().any(|it| controller_dir.starts_with(it)) {
                 findings.blockers.push("--controller-dir must be outside of log.dirs".into());
             }
@@ -273,23 +329,19 @@ impl Prepare {
                     .push(format!("{} exists and differs; move it aside", path.display()));
             }
         }
-        if findings.blockers.is_empty() {
-            if let Some((id, _)) = own {
-                match directory::format(&controller_dir, identity.cluster_id, *id, Uuid::new_v4()) {
-                    Err(DirectoryError::AlreadyFormatted { cluster_id, node_id, .. })
-                        if (cluster_id, node_id) == (identity.cluster_id, *id) => {}
-                    formatted => formatted?,
-                }
+        Ok(Files(files))
+    }
+
+    fn format_controller(&self, cluster: ClusterId) -> Result<(), DirectoryError> {
+        let Some(id) = self.controller else { return Ok(()) };
+        match directory::format(&self.controller_dir, cluster, id, Uuid::new_v4()) {
+            Err(DirectoryError::AlreadyFormatted { cluster_id, node_id, .. })
+                if (cluster_id, node_id) == (cluster, id) =>
+            {
+                Ok(())
             }
-            files.iter().try_for_each(|(path, text)| write_private(path, text))?;
-            for directory in &directories {
-                kafka_directory::hand_over(directory, Owner::Janus, Uuid::new_v4())?;
-            }
+            formatted => formatted,
         }
-        report(common, &findings, || {
-            let paths = Vec::from_iter(files.iter().map(|(path, _)| path.display().to_string()));
-            format!("broker {} is ready for Janus; wrote {}", identity.node_id, paths.join(" and "))
-        })
     }
 
     fn own_controller(&self) -> Result<Option<&(i32, String)>, Usage> {
@@ -304,6 +356,16 @@ impl Prepare {
 impl Undo {
     async fn run(self, common: &Common) -> Result<()> {
         let properties = read(&self.config)?;
+        if is_kraft(&properties) {
+            let kafka = Plan { config: self.config.clone(), set: Vec::new() }.properties()?;
+            // The file of a Janus broker may have process.roles too.
+            let directories = kafka
+                .get("metadata.log.dir")
+                .map_or_else(|| log_dirs(&kafka), |it| vec![it.into()]);
+            if kraft_directory::metadata_log(&directories[0]).exists() {
+                return kraft::Node::new(kafka)?.undo(common, self.dry_run);
+            }
+        }
         let (server, security) = load_broker(&properties).await.map_err(|error| {
             let path = self.config.display();
             Usage::new(format!(
@@ -311,8 +373,15 @@ impl Undo {
             ))
         })?;
         let directories = server.settings.log_dirs();
-        let identity = identify(&directories)?;
+        let identity = identify(&directories, kafka_directory::identify)?;
         let connect = self.zookeeper.as_deref();
+        if let Some(adopted) = directories.iter().find(|it| kraft_directory::is_adopted(it)) {
+            let path = adopted.display();
+            return Err(Usage::new(format!(
+                "{path} was adopted from KRaft, so --config must be the Kafka server's file"
+            ))
+            .into());
+        }
         let mut handover = inspect(&properties, &server, security, connect, identity).await?;
         let mut findings = Findings::default();
         if self.dry_run {
@@ -340,16 +409,30 @@ impl Undo {
     }
 }
 
+fn is_kraft(kafka: &Properties) -> bool {
+    !list(kafka, "process.roles").is_empty()
+}
+
+/// Never empty.
+fn log_dirs(kafka: &Properties) -> Vec<PathBuf> {
+    let listed = ["log.dirs", "log.dir"].map(|key| list(kafka, key));
+    let listed = listed.into_iter().find(|it| !it.is_empty());
+    listed.unwrap_or(vec!["/tmp/kafka-logs"]).into_iter().map(PathBuf::from).collect()
+}
+
 fn read(path: &Path) -> Result<Properties, Usage> {
     config::client_properties::read(path)
         .map_err(|error| Usage::new(format!("{}: {error}", path.display())))
 }
 
 /// The broker and cluster that all directories belong to.
-fn identify(directories: &[PathBuf]) -> Result<Identity> {
-    let first = kafka_directory::identify(directories.first().context("log.dirs is empty")?)?;
+fn identify(
+    directories: &[PathBuf],
+    read: fn(&Path) -> Result<Identity, DirectoryError>,
+) -> Result<Identity> {
+    let first = read(directories.first().context("log.dirs is empty")?)?;
     for directory in directories {
-        let other = kafka_directory::identify(directory)?;
+        let other = read(directory)?;
         if (other.cluster_id, other.node_id) != (first.cluster_id, first.node_id) {
             bail!(
                 "{} belongs to broker {} of cluster {}, unlike {}; correct log.dirs",

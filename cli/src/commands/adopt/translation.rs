@@ -1,4 +1,4 @@
-//! Turns the configuration of a Kafka 3.x broker into those of a Janus broker and controller.
+//! Turns the configuration of a Kafka server into those of a Janus broker and controller.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,6 +9,7 @@ use config::{Scope, Usage, known_key, parse_host_port, server_key};
 pub(super) type Properties = BTreeMap<String, String>;
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+const VOTERS: &str = "controller.quorum.voters";
 const AFTER_MAX: &str = "log.message.timestamp.after.max.ms";
 /// Broker settings that are not copied to the controller's configuration.
 const BROKER_ONLY: [&str; 8] = [
@@ -22,8 +23,17 @@ const BROKER_ONLY: [&str; 8] = [
     "security.inter.broker.protocol",
 ];
 
+/// The mode and major release of the Kafka cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    ZooKeeper,
+    Kraft3,
+    Kraft4,
+}
+
 /// The settings that Janus needs and Kafka's file lacks.
 pub(super) struct Additions<'a> {
+    pub(super) source: Source,
     pub(super) broker_id: i32,
     /// Id and `HOST:PORT` of every controller.
     pub(super) controllers: &'a [(i32, String)],
@@ -34,7 +44,11 @@ pub(super) struct Additions<'a> {
 pub(super) struct Translation {
     /// The broker's properties, from which the controller's are derived.
     all: Properties,
-    controller_listener: &'static str,
+    controller_listener: String,
+    /// The host that the controller binds; empty for all interfaces.
+    controller_host: String,
+    /// `controller.quorum.voters`, in raft mode.
+    voters: Option<String>,
     inter_broker_listener: String,
     /// The keys that Janus has no use for.
     pub(super) dropped: Vec<String>,
@@ -48,50 +62,117 @@ impl Translation {
             }
         }
         // Kafka 4 lowered this default to an hour.
-        all.entry(AFTER_MAX.into()).or_insert_with(|| i64::MAX.to_string());
+        if additions.source != Source::Kraft4 {
+            all.entry(AFTER_MAX.into()).or_insert_with(|| i64::MAX.to_string());
+        }
         let has_no_effect = |key: &String, _: &mut String| {
             known_key(key).is_some_and(|it| matches!(it.usage, Usage::Unused | Usage::Retired))
                 || is_ignored_by_kafka(key)
         };
         let dropped = all.extract_if(.., has_no_effect).map(|(key, _)| key).collect();
 
-        let default_map = server_key(PROTOCOL_MAP).and_then(|it| it.default).unwrap_or_default();
-        let map = all.get(PROTOCOL_MAP).map_or(default_map, String::as_str).to_uppercase();
-        let protocol_of = |name: &str| {
-            let mut entries = map.split(',').filter_map(|it| it.split_once(':'));
-            entries.find(|it| it.0.trim() == name).map(|it| it.1.trim())
-        };
         let inter_broker_listener =
             ["inter.broker.listener.name", "security.inter.broker.protocol"]
                 .iter()
                 .find_map(|key| all.get(*key))
                 .map_or("PLAINTEXT".to_owned(), |it| it.to_uppercase());
-        let controller_listener =
-            if protocol_of("CONTROLLER").is_none() { "CONTROLLER" } else { "JANUS_CONTROLLER" };
-        // Controllers send credentials to brokers, so their connections are encrypted like those between brokers.
-        let has_tls = protocol_of(&inter_broker_listener).is_some_and(|it| it.ends_with("SSL"));
-        let prefix = |listener: &str| format!("listener.name.{}.ssl.", listener.to_lowercase());
-        let stores = all.iter().filter(|_| has_tls).filter_map(|(key, value)| {
-            let rest = key.strip_prefix(&prefix(&inter_broker_listener))?;
-            Some((prefix(controller_listener) + rest, value.clone()))
-        });
-        let stores: Vec<_> = stores.collect();
-        all.extend(stores);
-
+        let default_map = server_key(PROTOCOL_MAP).and_then(|it| it.default).unwrap_or_default();
+        let map = all.entry(PROTOCOL_MAP.into()).or_insert_with(|| default_map.into());
+        *map = map.to_uppercase();
+        let mut this = Self {
+            all,
+            controller_listener: "CONTROLLER".into(),
+            controller_host: String::new(),
+            voters: None,
+            inter_broker_listener,
+            dropped,
+        };
+        let has_tls = match additions.source {
+            Source::ZooKeeper => this.add_controller_listener(),
+            Source::Kraft3 | Source::Kraft4 => this.replace_quorum(additions.controllers),
+        };
         let endpoints = Vec::from_iter(additions.controllers.iter().map(|it| it.1.as_str()));
-        let protocol = if has_tls { "SSL" } else { "PLAINTEXT" };
-        all.remove("broker.id");
-        all.extend(
+        let entry =
+            format!("{}:{}", this.controller_listener, if has_tls { "SSL" } else { "PLAINTEXT" });
+        let map = this.all.get(PROTOCOL_MAP).map_or(entry.clone(), |it| format!("{it},{entry}"));
+        this.all.remove("broker.id");
+        this.all.extend(
             [
                 ("node.id", additions.broker_id.to_string()),
-                (PROTOCOL_MAP, format!("{map},{controller_listener}:{protocol}")),
-                ("controller.listener.names", controller_listener.to_owned()),
+                (PROTOCOL_MAP, map),
+                ("controller.listener.names", this.controller_listener.clone()),
                 ("controller.quorum.bootstrap.servers", endpoints.join(",")),
                 ("janus.cluster.secret.file", additions.secret_file.display().to_string()),
             ]
             .map(|(key, value)| (key.to_owned(), value)),
         );
-        Self { all, controller_listener, inter_broker_listener, dropped }
+        this
+    }
+
+    /// Controllers send credentials to brokers, so their connections are encrypted like those between
+    /// brokers. Returns whether they are.
+    fn add_controller_listener(&mut self) -> bool {
+        if self.entry(PROTOCOL_MAP, &self.controller_listener).is_some() {
+            self.controller_listener = "JANUS_CONTROLLER".into();
+        }
+        let has_tls = self.has_tls(&self.inter_broker_listener);
+        let prefix = |listener: &str| format!("listener.name.{}.ssl.", listener.to_lowercase());
+        let stores = self.all.iter().filter(|_| has_tls).filter_map(|(key, value)| {
+            let rest = key.strip_prefix(&prefix(&self.inter_broker_listener))?;
+            Some((prefix(&self.controller_listener) + rest, value.clone()))
+        });
+        let stores: Vec<_> = stores.collect();
+        self.all.extend(stores);
+        has_tls
+    }
+
+    /// Keeps the name, interface and key stores of Kafka's first controller listener. The cluster secret
+    /// replaces SASL there. Returns whether it has TLS.
+    fn replace_quorum(&mut self, controllers: &[(i32, String)]) -> bool {
+        let names = Vec::from_iter(
+            list(&self.all, "controller.listener.names").into_iter().map(listener_name),
+        );
+        if let Some(first) = names.first() {
+            self.controller_listener.clone_from(first);
+        }
+        let has_tls = self.has_tls(&self.controller_listener);
+        let listener = self.entry("listeners", &self.controller_listener);
+        let address = listener.and_then(|it| it.split_once("://")?.1.rsplit_once(':'));
+        self.controller_host = address.map(|it| it.0.to_owned()).unwrap_or_default();
+        for key in ["listeners", "advertised.listeners", PROTOCOL_MAP] {
+            let mut entries = list(&self.all, key);
+            entries.retain(|it| !names.contains(&listener_name(it)));
+            let kept = entries.join(",");
+            match kept.is_empty() {
+                true => self.all.remove(key),
+                false => self.all.insert(key.into(), kept),
+            };
+        }
+        for name in &names {
+            let prefix = format!("listener.name.{}.", name.to_lowercase());
+            let is_kept =
+                |rest: &str| *name == self.controller_listener && rest.starts_with("ssl.");
+            let unused = self.all.extract_if(.., |key, _| {
+                key.strip_prefix(&prefix).is_some_and(|rest| !is_kept(rest))
+            });
+            self.dropped.extend(unused.map(|(key, _)| key));
+        }
+        // A node that was migrated from ZooKeeper may still name the ensemble.
+        self.all.retain(|key, _| {
+            key != VOTERS && key != "process.roles" && !key.starts_with("zookeeper.")
+        });
+        let voters = controllers.iter().map(|(id, endpoint)| format!("{id}@{endpoint}"));
+        self.voters = Some(Vec::from_iter(voters).join(","));
+        has_tls
+    }
+
+    /// The entry for a listener in a list setting.
+    fn entry(&self, key: &str, listener: &str) -> Option<&str> {
+        list(&self.all, key).into_iter().find(|it| listener_name(it) == listener)
+    }
+
+    fn has_tls(&self, listener: &str) -> bool {
+        self.entry(PROTOCOL_MAP, listener).is_some_and(|it| it.ends_with("SSL"))
     }
 
     /// Returns false if the key already has a value.
@@ -104,7 +185,7 @@ impl Translation {
     }
 
     pub(super) fn controller(&self, id: i32, endpoint: &str, directory: &Path) -> Properties {
-        let name = self.controller_listener;
+        let name = &self.controller_listener;
         let own_prefix = format!("listener.name.{}.", name.to_lowercase());
         let mut properties = self.without(Scope::Broker);
         properties.retain(|key, _| {
@@ -115,12 +196,13 @@ impl Translation {
                 && !BROKER_ONLY.contains(&&**key)
                 && (known_key(key).is_some() || is_provider_key(key))
         });
+        properties.extend(self.voters.clone().map(|it| (VOTERS.to_owned(), it)));
         let port = parse_host_port(endpoint).map_or(0, |(_, port)| port);
         properties.extend(
             [
                 ("node.id", id.to_string()),
                 ("log.dirs", directory.display().to_string()),
-                ("listeners", format!("{name}://:{port}")),
+                ("listeners", format!("{name}://{}:{port}", self.controller_host)),
                 ("advertised.listeners", format!("{name}://{endpoint}")),
                 ("inter.broker.listener.name", self.inter_broker_listener.clone()),
             ]
@@ -134,6 +216,17 @@ impl Translation {
         properties.retain(|key, _| known_key(key).is_none_or(|it| it.scope != scope));
         properties
     }
+}
+
+/// The entries of a list setting.
+pub(super) fn list<'a>(properties: &'a Properties, key: &str) -> Vec<&'a str> {
+    let entries = properties.get(key).into_iter().flat_map(|it| it.split(','));
+    entries.map(str::trim).filter(|it| !it.is_empty()).collect()
+}
+
+/// The listener of an entry `NAME:PROTOCOL` or `NAME://HOST:PORT`.
+fn listener_name(entry: &str) -> String {
+    entry.split(':').next().unwrap_or_default().trim().to_uppercase()
 }
 
 /// A Kafka broker reads `sasl.jaas.config` only with a listener and a mechanism prefix. In Janus,
@@ -166,8 +259,10 @@ mod tests {
     fn translate(text: &str) -> Translation {
         let pairs = text.lines().filter_map(|it| it.trim().split_once('='));
         let controllers = &[(101, "a:9093".to_owned()), (102, "b:9093".to_owned())];
+        let source =
+            if text.contains("process.roles") { Source::Kraft4 } else { Source::ZooKeeper };
         let additions =
-            Additions { broker_id: 1001, controllers, secret_file: Path::new("/secret") };
+            Additions { source, broker_id: 1001, controllers, secret_file: Path::new("/secret") };
         Translation::new(pairs.map(|(key, value)| (key.into(), value.into())).collect(), &additions)
     }
 
@@ -215,6 +310,31 @@ mod tests {
         assert_eq!(controller["listeners"], "JANUS_CONTROLLER://:9093");
         assert_eq!(controller["listener.name.janus_controller.ssl.keystore.location"], "/key");
         assert!(!controller.contains_key("listener.name.inner.ssl.keystore.location"));
+    }
+
+    #[test]
+    fn a_combined_kraft_node_is_split_and_its_controller_keeps_tls_and_its_interface() {
+        let translation = translate(
+            "process.roles=broker,controller
+             controller.quorum.voters=1001@a:9093
+             controller.listener.names=quorum
+             listeners=PLAINTEXT://:9092, quorum://[::1]:9093
+             advertised.listeners=QUORUM://a:9093
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,quorum:SASL_SSL
+             listener.name.quorum.ssl.keystore.location=/key
+             listener.name.quorum.plain.sasl.jaas.config=login",
+        );
+        assert_eq!(translation.dropped, ["listener.name.quorum.plain.sasl.jaas.config"]);
+        let broker = translation.broker();
+        assert_eq!(broker["listeners"], "PLAINTEXT://:9092");
+        for key in ["process.roles", "advertised.listeners", VOTERS, AFTER_MAX] {
+            assert!(!broker.contains_key(key), "{key}");
+        }
+        let controller = translation.controller(101, "a:9093", Path::new("/meta"));
+        assert_eq!(controller["listeners"], "QUORUM://[::1]:9093");
+        assert_eq!(controller[PROTOCOL_MAP], "PLAINTEXT:PLAINTEXT,QUORUM:SSL");
+        assert_eq!(controller[VOTERS], "101@a:9093,102@b:9093");
+        assert_eq!(controller["listener.name.quorum.ssl.keystore.location"], "/key");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `janus-store-checkpoint`: what a controller remembers about its metadata store across restarts.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
@@ -62,6 +62,11 @@ impl CheckpointFile {
     /// Writes on the calling thread, for the simulation.
     pub fn inline(directory: impl Into<PathBuf>) -> Self {
         Self { inline: true, ..Self::new(directory) }
+    }
+
+    /// The controller's directory, unless the controller has served from it.
+    pub(crate) fn unused_directory(&self) -> Option<&Path> {
+        matches!(self.path().try_exists(), Ok(false)).then_some(&self.directory)
     }
 
     pub(super) fn path(&self) -> PathBuf {

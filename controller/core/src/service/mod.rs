@@ -72,6 +72,8 @@ pub struct ControllerService {
     pub(crate) collection: Collection,
     pub(crate) access: AccessControl,
     pub(crate) settings: Vec<grpc::Setting>,
+    /// The end of the KRaft log that this controller was prepared from, if it started unused.
+    pub(crate) adopted: Option<metadata::adopted::LogEnd>,
 }
 
 /// Tracks when a broker last asked this controller which one is active. Brokers ask when they get
@@ -292,6 +294,9 @@ impl grpc::controller_server::Controller for ControllerService {
             zookeeper_connect,
             settings: if request.include_settings { self.settings.clone() } else { Vec::new() },
             answered_by: self.id,
+            adopted: self
+                .adopted
+                .map(|it| grpc::KraftLogEnd { epoch: it.epoch, offset: it.offset }),
             rejected_brokers: self.rejected_brokers.describe(Instant::now()),
             sought_by_brokers: self.broker_lookups.is_recent(),
             collection: self.collection.id(),

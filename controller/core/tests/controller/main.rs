@@ -1,5 +1,6 @@
 //! Integration tests of this crate, in one program so that their support code is compiled once.
 
+mod adoption;
 mod batch;
 mod driver;
 mod features;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use controller_core::driver::Options;
+use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::auth::{Credentials, Role, Secret};
@@ -112,6 +113,8 @@ pub struct Ensemble {
     pub max_level: Level,
     /// The raft log divergence that controllers report if they are started from now on.
     pub divergence: Option<Conflict>,
+    /// The checkpoint file of the next controller.
+    pub checkpoint: Option<CheckpointFile>,
 }
 
 impl Ensemble {
@@ -124,6 +127,7 @@ impl Ensemble {
             fence_on_process_death: true,
             max_level: LATEST,
             divergence: None,
+            checkpoint: None,
         }
     }
 
@@ -145,7 +149,7 @@ impl Ensemble {
             secret: self.secret.clone(),
             tls: Default::default(),
             metrics_endpoints: Vec::new(),
-            checkpoint: None,
+            checkpoint: self.checkpoint.clone(),
         };
         let (store, endpoints) = (self.store.clone(), self.endpoints.clone());
         let quorum = Arc::new(TestQuorum { store, endpoints, divergence: self.divergence.clone() });

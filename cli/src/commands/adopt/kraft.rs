@@ -1,0 +1,255 @@
+//! The steps of `janus adopt` for one node of a cluster in KRaft mode.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use client::words::plural;
+use config::address::VoterAddress;
+use config::kafka_directory::{self, Identity};
+use config::{Role, kraft_directory};
+use metadata::adopted::{self, AdoptedMetadata};
+use metadata::identity::frame;
+use metadata_kraft::{KraftMetadata, Tail};
+
+use super::findings::{Findings, is_kafka_3};
+use super::translation::{Additions, Properties, Source, Translation, list, render};
+use super::{Prepare, check_unused, identify, load, load_broker, log_dirs, report};
+use crate::arguments::Common;
+
+/// A broker writes this file when it gets metadata, and a controller its own when a broker has.
+const CHECKPOINTS: [&str; 2] = ["janus-metadata-checkpoint", "janus-store-checkpoint"];
+const META_PROPERTIES: &str = "meta.properties";
+const WAY_BACK: &str =
+    "`janus adopt undo` returns to Kafka only until the first Janus broker starts";
+
+/// A Kafka broker, controller or both.
+pub(super) struct Node {
+    kafka: Properties,
+    identity: Identity,
+    /// Empty unless it is a broker.
+    log_dirs: Vec<PathBuf>,
+    /// The directory of the metadata log, and then the other log directories.
+    directories: Vec<PathBuf>,
+}
+
+/// A node as Janus would run it.
+struct Examined {
+    metadata: KraftMetadata,
+    translation: Translation,
+    /// The ports of the broker's listeners.
+    ports: Vec<u16>,
+}
+
+impl Node {
+    pub(super) fn new(kafka: Properties) -> Result<Self> {
+        let mut log_dirs = log_dirs(&kafka);
+        let first = kafka.get("metadata.log.dir").map_or(log_dirs[0].clone(), PathBuf::from);
+        if !list(&kafka, "process.roles").contains(&"broker") {
+            log_dirs.clear();
+        }
+        let mut directories = vec![first.clone()];
+        directories.extend(log_dirs.iter().filter(|it| **it != first).cloned());
+        let identity = identify(&directories, kafka_directory::identify_kraft)?;
+        Ok(Self { kafka, identity, log_dirs, directories })
+    }
+
+    pub(super) async fn plan(
+        &self,
+        common: &Common,
+        controllers: &[(i32, String)],
+        secret_file: &Path,
+    ) -> Result<()> {
+        let mut findings = Findings::default();
+        let examined = self.examine(controllers, secret_file, &mut findings).await;
+        report(common, &findings, || {
+            let image = examined.map(|it| it.metadata.image).unwrap_or_default();
+            format!(
+                "node {} of cluster {} can be adopted, with {} and {}",
+                self.identity.node_id,
+                self.identity.cluster_id,
+                plural(image.topics.len(), "topic"),
+                plural(image.partitions.len(), "partition"),
+            )
+        })
+    }
+
+    pub(super) async fn prepare(
+        &self,
+        common: &Common,
+        options: &Prepare,
+        secret_file: &Path,
+    ) -> Result<()> {
+        let mut findings = Findings::default();
+        check_unused(&self.directories, &mut findings);
+        let Some(Examined { metadata, translation, ports }) =
+            self.examine(&options.controllers, secret_file, &mut findings).await
+        else {
+            return report(common, &findings, String::new);
+        };
+        self.check_controllers(options, &metadata, &mut findings);
+        let broker = (!self.log_dirs.is_empty()).then(|| render(&translation.broker()));
+        let files =
+            options.files(broker, &translation, &self.directories, &ports, &mut findings)?;
+        let cluster_id = self.identity.cluster_id;
+        let copy = frame::encode(&AdoptedMetadata::new(
+            cluster_id.to_string(),
+            metadata.end,
+            &metadata.image,
+        ));
+        let controller_dir = std::path::absolute(&options.controller_dir)?;
+        let controller_dir = options.controller.map(|_| controller_dir.as_path());
+        if let Some(directory) = controller_dir.filter(|it| !can_hold(it, &copy)) {
+            findings.blockers.push(format!(
+                "{} has the files of another controller or an earlier attempt; move them aside",
+                directory.display()
+            ));
+        }
+        if findings.blockers.is_empty() {
+            options.format_controller(cluster_id)?;
+            // Kafka is locked out before the copy exists, so that the copy cannot become outdated.
+            for directory in &self.directories {
+                kraft_directory::adopt(directory, controller_dir)?;
+            }
+            if let Some(path) = controller_dir.map(|it| it.join(adopted::FILE)) {
+                atomic_file::write_private(&path, &copy)
+                    .with_context(|| format!("cannot write {}", path.display()))?;
+            }
+            files.write()?;
+        }
+        report(common, &findings, || {
+            format!("node {} is ready for Janus; wrote {files}", self.identity.node_id)
+        })
+    }
+
+    pub(super) fn undo(&self, common: &Common, dry_run: bool) -> Result<()> {
+        let mut findings = Findings::default();
+        let controller_dir = kraft_directory::controller_directory(&self.directories[0]);
+        let all = Vec::from_iter(self.directories.iter().chain(&controller_dir).cloned());
+        if !dry_run {
+            check_unused(&all, &mut findings);
+        }
+        let mut checkpoints = all.iter().flat_map(|it| CHECKPOINTS.map(|name| it.join(name)));
+        if let Some(path) = checkpoints.find(|it| it.exists()) {
+            findings.blockers.push(format!(
+                "a Janus broker has started ({} exists), so Kafka's metadata is outdated; see \
+                 docs/operations/migrate-from-kraft.md",
+                path.display()
+            ));
+        }
+        let log = kraft_directory::metadata_log(&self.directories[0]);
+        if !log.is_dir() {
+            findings.blockers.push(format!("Kafka's metadata log {} is missing", log.display()));
+        }
+        if findings.blockers.is_empty() && !dry_run {
+            // The controller must never start with its copy, which Kafka is about to outdate.
+            if let Some(path) =
+                controller_dir.map(|it| it.join(META_PROPERTIES)).filter(|it| it.exists())
+            {
+                fs::remove_file(&path)
+                    .with_context(|| format!("cannot remove {}", path.display()))?;
+            }
+            self.directories.iter().rev().try_for_each(|it| kraft_directory::restore(it))?;
+        }
+        report(common, &findings, || match dry_run {
+            true => format!("node {} can return to Apache Kafka", self.identity.node_id),
+            false => format!("node {} is ready for Apache Kafka", self.identity.node_id),
+        })
+    }
+
+    /// Returns `None` if the metadata log cannot be read.
+    async fn examine(
+        &self,
+        controllers: &[(i32, String)],
+        secret_file: &Path,
+        findings: &mut Findings,
+    ) -> Option<Examined> {
+        let is_running =
+            self.directories.iter().any(|it| kafka_directory::check_unused(it).is_err());
+        let tail = if is_running { Tail::Growing } else { Tail::Complete };
+        let metadata =
+            metadata_kraft::read(&kraft_directory::metadata_log(&self.directories[0]), tail);
+        let metadata = metadata.map_err(|error| findings.blockers.push(error.to_string())).ok()?;
+        findings.of_node_id(&self.kafka, "node.id", self.identity.node_id);
+        let source = if is_kafka_3(&metadata) { Source::Kraft3 } else { Source::Kraft4 };
+        let additions =
+            Additions { source, broker_id: self.identity.node_id, controllers, secret_file };
+        let translation = Translation::new(self.kafka.clone(), &additions);
+        findings.of_translation(&translation);
+        let mut ports = Vec::new();
+        if !self.log_dirs.is_empty() {
+            match load_broker(&translation.broker()).await {
+                Ok((server, _)) => {
+                    ports.extend(server.listeners.listeners.iter().map(|it| it.port))
+                }
+                Err(error) => findings.blockers.push(format!("{error:#}")),
+            }
+        }
+        if self.voters(&metadata).contains(&self.identity.node_id) {
+            let (id, endpoint) = &controllers[0];
+            let controller = translation.controller(*id, endpoint, Path::new("/nonexistent"));
+            if let Err(error) = load(Role::Controller, &controller) {
+                findings.blockers.push(format!("for the controller: {error:#}"));
+            }
+        }
+        findings.of_kraft(&metadata, !list(&self.kafka, "authorizer.class.name").is_empty());
+        if is_running {
+            findings.of_running_replicas(&metadata.image);
+        }
+        self.log_dirs.iter().for_each(|it| findings.of_directory(it, !is_running));
+        findings.of_clients(source);
+        findings.warnings.push(WAY_BACK.into());
+        Some(Examined { metadata, translation, ports })
+    }
+
+    /// Only a majority of Kafka's voters is sure to have every committed record.
+    fn check_controllers(
+        &self,
+        options: &Prepare,
+        metadata: &KraftMetadata,
+        findings: &mut Findings,
+    ) {
+        let (voters, me) = (self.voters(metadata), self.identity.node_id);
+        // A broker that has only bootstrap servers does not know the voters of a static quorum.
+        let majorities = voters.len() / 2 + 1..=voters.len();
+        if !voters.is_empty() && !majorities.contains(&options.controllers.len()) {
+            findings.blockers.push(format!(
+                "--controllers must have one controller for each of Kafka's voters {voters:?}, or for most of them"
+            ));
+        }
+        if options.controller.is_some() && !voters.contains(&me) {
+            findings.blockers.push(format!(
+                "--controller: node {me} is not among Kafka's voters {voters:?}, so its metadata may be outdated"
+            ));
+        }
+        let is_needed = voters.contains(&me) && options.controllers.len() == voters.len();
+        if options.controller.is_none() && (is_needed || self.log_dirs.is_empty()) {
+            findings
+                .blockers
+                .push(format!("node {me} is a controller; name its successor with --controller"));
+        }
+        for (id, _) in &options.controllers {
+            if metadata.brokers.contains(id) || metadata.image.by_broker.contains_key(id) {
+                findings.blockers.push(format!("--controllers: {id} is the ID of a broker"));
+            }
+        }
+    }
+
+    fn voters(&self, metadata: &KraftMetadata) -> Vec<i32> {
+        if !metadata.voters.is_empty() {
+            return metadata.voters.clone();
+        }
+        let configured = list(&self.kafka, "controller.quorum.voters").into_iter();
+        configured.filter_map(VoterAddress::parse).map(|it| it.id).collect()
+    }
+}
+
+/// Whether a controller's directory has no metadata, or was prepared with the same copy.
+fn can_hold(directory: &Path, copy: &[u8]) -> bool {
+    if let Ok(earlier) = fs::read(directory.join(adopted::FILE)) {
+        return earlier == copy && directory.join(META_PROPERTIES).exists();
+    }
+    let mut names =
+        fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.file_name());
+    names.all(|name| [META_PROPERTIES, ".lock", "lost+found"].iter().any(|it| name == *it))
+}

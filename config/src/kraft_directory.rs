@@ -1,0 +1,77 @@
+//! Passes a directory between Apache Kafka in KRaft mode and Janus.
+//!
+//! Both read the same `meta.properties`. Kafka's metadata files are renamed, and a plain file takes
+//! the place of its log. That file keeps Kafka from starting with empty metadata, with which it
+//! would discard the partitions.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+use crate::directory::{DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, lock, unreadable};
+
+const NOTICE: &str = "Janus has adopted this directory. `janus adopt undo` returns it to Kafka.\n";
+/// Follows the notice if this node has a Janus controller.
+const CONTROLLER_PREFIX: &str = "Controller: ";
+
+/// Kafka's metadata log, before or after the adoption.
+pub fn metadata_log(directory: &Path) -> PathBuf {
+    let original = directory.join(KRAFT_LOG);
+    if !original.is_dir() && is_adopted(directory) { saved(directory, KRAFT_LOG) } else { original }
+}
+
+pub fn is_adopted(directory: &Path) -> bool {
+    [KRAFT_LOG, KRAFT_BOOTSTRAP].iter().any(|name| saved(directory, name).exists())
+}
+
+/// The directory that was passed to [`adopt`].
+pub fn controller_directory(directory: &Path) -> Option<PathBuf> {
+    let text = fs::read_to_string(directory.join(KRAFT_LOG)).ok()?;
+    Some(text.split_once(CONTROLLER_PREFIX)?.1.into())
+}
+
+/// Can be repeated. `controller` is the directory of the controller that has a copy of the metadata.
+pub fn adopt(directory: &Path, controller: Option<&Path>) -> Result<(), DirectoryError> {
+    change(directory, || {
+        let (log, saved_log) = (directory.join(KRAFT_LOG), saved(directory, KRAFT_LOG));
+        if log.is_dir() {
+            fs::rename(&log, &saved_log)?;
+        }
+        if saved_log.exists() {
+            let controller = controller.map(|it| format!("{CONTROLLER_PREFIX}{}", it.display()));
+            let text = NOTICE.to_owned() + &controller.unwrap_or_default();
+            atomic_file::write(&log, text.as_bytes())?;
+        }
+        rename_if_present(&directory.join(KRAFT_BOOTSTRAP), &saved(directory, KRAFT_BOOTSTRAP))
+    })
+}
+
+/// Reverts [`adopt`]. Can be repeated.
+pub fn restore(directory: &Path) -> Result<(), DirectoryError> {
+    change(directory, || {
+        rename_if_present(&saved(directory, KRAFT_BOOTSTRAP), &directory.join(KRAFT_BOOTSTRAP))?;
+        let (log, saved_log) = (directory.join(KRAFT_LOG), saved(directory, KRAFT_LOG));
+        if log.is_file() && saved_log.exists() {
+            fs::remove_file(&log)?;
+        }
+        rename_if_present(&saved_log, &log)
+    })
+}
+
+fn change(directory: &Path, edit: impl FnOnce() -> io::Result<()>) -> Result<(), DirectoryError> {
+    let _lock = lock(directory)?;
+    // Root may run this for the server's user, who must be able to open the lock file.
+    if let Ok(user) = directory.metadata() {
+        chown(directory.join(LOCK), Some(user.uid()), Some(user.gid())).ok();
+    }
+    edit().and_then(|()| File::open(directory)?.sync_all()).map_err(|it| unreadable(directory, it))
+}
+
+fn saved(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("{name}.kafka"))
+}
+
+fn rename_if_present(from: &Path, to: &Path) -> io::Result<()> {
+    if from.try_exists()? { fs::rename(from, to) } else { Ok(()) }
+}

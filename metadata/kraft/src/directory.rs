@@ -1,0 +1,73 @@
+//! Selects the files of `__cluster_metadata-0`: the newest snapshot, and the segments after it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::{Path, PathBuf};
+
+use metadata::adopted::LogEnd;
+
+use crate::error::corrupt;
+use crate::{KraftMetadata, LogError, ReadError, Replay};
+
+/// Whether the last segment may end within a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tail {
+    /// Kafka is running, and may be appending.
+    Growing,
+    /// A corrupt length looks like an interrupted write, but could hide committed records.
+    Complete,
+}
+
+pub fn read(directory: &Path, tail: Tail) -> Result<KraftMetadata, ReadError> {
+    let failed = |path: &Path, error| ReadError { path: path.into(), error };
+    let open = |path: &Path| File::open(path).map(BufReader::new).map_err(LogError::from);
+    let Files { snapshots, segments } =
+        Files::list(directory).map_err(|error| failed(directory, error.into()))?;
+    let Some((last, _)) = segments.last_key_value() else {
+        return Err(failed(directory, corrupt("it has no log segment")));
+    };
+    let mut replay = match snapshots.last_key_value() {
+        Some((end, path)) => open(path)
+            .and_then(|file| Replay::from_snapshot(*end, file))
+            .map_err(|error| failed(path, error))?,
+        None => Replay::default(),
+    };
+    let start = snapshots.keys().next_back().map_or(0, |it| it.offset);
+    let first = segments.range(..=start).next_back().map_or(0, |(base, _)| *base);
+    for (base, path) in segments.range(first..) {
+        match open(path).and_then(|file| replay.segment(*base, file)) {
+            Err(LogError::Truncated(_)) if base == last && tail == Tail::Growing => {}
+            result => result.map_err(|error| failed(path, error))?,
+        }
+    }
+    replay.finish().map_err(|error| failed(directory, error))
+}
+
+#[derive(Default)]
+struct Files {
+    snapshots: BTreeMap<LogEnd, PathBuf>,
+    /// By base offset.
+    segments: BTreeMap<i64, PathBuf>,
+}
+
+impl Files {
+    fn list(directory: &Path) -> io::Result<Self> {
+        let mut files = Self::default();
+        for entry in fs::read_dir(directory)? {
+            let path = entry?.path();
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            if let Some(base) = name.strip_suffix(".log").and_then(|it| it.parse().ok()) {
+                files.segments.insert(base, path);
+            } else if let Some(end) = snapshot_end(&name) {
+                files.snapshots.insert(end, path);
+            }
+        }
+        Ok(files)
+    }
+}
+
+fn snapshot_end(name: &str) -> Option<LogEnd> {
+    let (offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
+    Some(LogEnd { epoch: epoch.parse().ok()?, offset: offset.parse().ok()? })
+}

@@ -1,0 +1,173 @@
+//! Checks the batches of a snapshot (KIP-630) and of the following segments, and applies their records.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use kafka::{DecodeError, Decoder};
+use metadata::adopted::LogEnd;
+use records::{BatchError, BatchHeader, Codec, ControlRecord, HEADER_BYTES, RecordIter};
+
+use crate::conversion::convert;
+use crate::error::corrupt;
+use crate::state::State;
+use crate::{KraftMetadata, LogError};
+
+/// Twice the size of the largest batch that Kafka writes.
+const BATCH_BYTES_MAX: usize = 16 << 20;
+
+const SNAPSHOT_HEADER: ControlRecord = ControlRecord::Other(3);
+const SNAPSHOT_FOOTER: ControlRecord = ControlRecord::Other(4);
+const VOTERS: ControlRecord = ControlRecord::Other(6);
+
+/// The log up to some offset. The default is an empty log without a snapshot.
+#[derive(Default)]
+pub struct Replay {
+    state: State,
+    voters: Vec<i32>,
+    snapshot_end: LogEnd,
+    end: LogEnd,
+}
+
+impl Replay {
+    pub fn from_snapshot(end: LogEnd, file: impl Read) -> Result<Self, LogError> {
+        let mut replay = Self { snapshot_end: end, end, ..Self::default() };
+        let (mut next_offset, mut is_complete) = (0, false);
+        for_each_batch(file, |header, batch| {
+            check_offset(header.base_offset, next_offset)?;
+            let control = replay.apply(header, batch)?;
+            if next_offset == 0 && control != Some(SNAPSHOT_HEADER) {
+                return Err(corrupt("the snapshot has no header"));
+            }
+            (next_offset, is_complete) = (header.next_offset(), control == Some(SNAPSHOT_FOOTER));
+            Ok(())
+        })?;
+        if !is_complete {
+            return Err(corrupt("the snapshot has no footer"));
+        }
+        // `kafka-storage format` wrote this snapshot. Only its voters count, because the first
+        // leader copies its own bootstrap records to the log.
+        if end.offset == 0 {
+            replay.state = State::default();
+        }
+        Ok(replay)
+    }
+
+    /// After [`LogError::Truncated`], the complete batches are applied.
+    pub fn segment(&mut self, base_offset: i64, file: impl Read) -> Result<(), LogError> {
+        if base_offset > self.end.offset {
+            check_offset(base_offset, self.end.offset)?;
+        }
+        let mut next_offset = base_offset;
+        for_each_batch(file, |header, batch| {
+            // The CRC covers neither the offset nor the epoch.
+            check_offset(header.base_offset, next_offset)?;
+            next_offset = header.next_offset();
+            if next_offset <= self.snapshot_end.offset {
+                return Ok(());
+            }
+            check_offset(header.base_offset, self.end.offset)?;
+            // A leader starts its epoch with a control batch.
+            let (before, epoch) = (self.end.epoch, header.partition_leader_epoch);
+            if epoch < before || (epoch > before && !header.is_control()) {
+                return Err(corrupt(format!("epoch {epoch} cannot follow epoch {before}")));
+            }
+            self.apply(header, batch)?;
+            self.end = LogEnd { epoch, offset: next_offset };
+            Ok(())
+        })
+    }
+
+    pub fn finish(self) -> Result<KraftMetadata, LogError> {
+        convert(self.state, self.end, self.voters)
+    }
+
+    /// Returns the first record of a control batch.
+    fn apply(
+        &mut self,
+        header: &BatchHeader,
+        batch: &Bytes,
+    ) -> Result<Option<ControlRecord>, LogError> {
+        if header.codec()? != Codec::None {
+            return Err(LogError::TooNew("a compressed batch".into()));
+        }
+        let mut first = None;
+        for record in RecordIter::new(batch, BATCH_BYTES_MAX)? {
+            let record = record?;
+            let control = header.is_control().then(|| ControlRecord::parse(&record)).transpose()?;
+            let value = record.value.unwrap_or_default();
+            match control {
+                None => self.state.append(value)?,
+                Some(VOTERS) => self.voters = voters(value)?,
+                Some(_) => {}
+            }
+            first = first.or(control);
+        }
+        Ok(first)
+    }
+}
+
+fn check_offset(found: i64, expected: i64) -> Result<(), LogError> {
+    match found == expected {
+        true => Ok(()),
+        false => Err(corrupt(format!("expected offset {expected}, found {found}"))),
+    }
+}
+
+fn for_each_batch(
+    mut file: impl Read,
+    mut visit: impl FnMut(&BatchHeader, &Bytes) -> Result<(), LogError>,
+) -> Result<(), LogError> {
+    let mut position = 0;
+    while let Some((header, batch)) =
+        read_batch(&mut file, position).map_err(|it| it.at_byte(position))?
+    {
+        visit(&header, &batch).map_err(|it| it.at_byte(position))?;
+        position += batch.len();
+    }
+    Ok(())
+}
+
+fn read_batch(
+    file: &mut impl Read,
+    position: usize,
+) -> Result<Option<(BatchHeader, Bytes)>, LogError> {
+    let mut batch = Vec::new();
+    if file.take(HEADER_BYTES as u64).read_to_end(&mut batch)? == 0 {
+        return Ok(None);
+    }
+    let header = match BatchHeader::parse(&batch) {
+        Err(BatchError::Incomplete { .. }) => return Err(LogError::Truncated(position)),
+        Err(BatchError::UnsupportedFormat(magic)) => return Err(corrupt(format!("magic {magic}"))),
+        parsed => parsed?,
+    };
+    let size = header.size_bytes();
+    if size > BATCH_BYTES_MAX {
+        return Err(corrupt(format!("its length of {size} bytes is impossible")));
+    }
+    file.take((size - HEADER_BYTES) as u64).read_to_end(&mut batch)?;
+    if batch.len() < size {
+        return Err(LogError::Truncated(position));
+    }
+    header.check_crc(&batch)?;
+    Ok(Some((header, batch.into())))
+}
+
+/// The ids in a `VotersRecord` (KIP-853).
+fn voters(value: Bytes) -> Result<Vec<i32>, LogError> {
+    let mut d = Decoder::new(value);
+    match d.i16()? {
+        0 => Ok(d.array(true, 0, 20, voter)?),
+        version => Err(LogError::TooNew(format!("version {version} of the voters record"))),
+    }
+}
+
+fn voter(d: &mut Decoder, version: i16) -> Result<i32, DecodeError> {
+    let (id, _directory) = (d.i32()?, d.uuid()?);
+    d.array(true, version, 5, |d, _| {
+        let _endpoint = (d.string(true)?, d.string(true)?, d.u16()?);
+        d.skip_tags()
+    })?;
+    let _kraft_versions = (d.i16()?, d.i16()?, d.skip_tags()?);
+    d.skip_tags()?;
+    Ok(id)
+}

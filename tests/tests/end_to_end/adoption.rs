@@ -1,0 +1,149 @@
+//! `janus adopt` on the directory of a stopped Kafka 4.3 (`tests/fixtures/create-kraft`). `make adoption-kraft` runs Kafka itself.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+use tests::{Background, Program, binaries, eventually, janus};
+
+const FIXTURE: &str = "fixtures/kraft";
+
+/// The files of one combined broker and controller.
+struct Node {
+    root: TempDir,
+    broker: String,
+    controller: String,
+}
+
+impl Node {
+    fn new() -> Self {
+        let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let [broker, controller] = sockets.map(|it| it.local_addr().unwrap().to_string());
+        let node = Self { root: tempfile::tempdir().unwrap(), broker, controller };
+        Program::new("cp").words("-r").argument(FIXTURE).argument(node.path("data")).success();
+        let properties = format!(
+            "process.roles=broker,controller\nnode.id=1\nlog.dirs={}\n\
+             listeners=PLAINTEXT://{},CONTROLLER://{}\ncontroller.listener.names=CONTROLLER\n\
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+             super.users=User:ANONYMOUS\n",
+            node.path("data").display(),
+            node.broker,
+            node.controller
+        );
+        fs::write(node.path("kafka.properties"), properties).unwrap();
+        cluster::secure::write_private(&node.path("secret"), &"0123456789abcdef".repeat(2))
+            .unwrap();
+        node
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn adopt(&self, words: &str) -> Program {
+        janus(&format!("adopt {words} --config")).argument(self.path("kafka.properties"))
+    }
+
+    fn prepare(&self, id: i32) -> Program {
+        let (root, address) = (self.root.path().display(), &self.controller);
+        self.adopt(&format!(
+            "prepare --controllers {id}@{address} --controller {id} --controller-dir {root}/controller \
+             --out {root}/etc --secret-file {root}/secret"
+        ))
+    }
+
+    fn server(&self, role: &str) -> Program {
+        Program::new(binaries().join(format!("janus-{role}")))
+            .argument(self.path(&format!("etc/{role}.properties")))
+    }
+
+    fn janus(&self, words: &str) -> Program {
+        janus(&format!("--bootstrap {} {words}", self.broker))
+    }
+
+    fn assert_unchanged(&self) {
+        Program::new("diff")
+            .words("-r -x .lock")
+            .argument(FIXTURE)
+            .argument(self.path("data"))
+            .success();
+    }
+}
+
+#[track_caller]
+fn assert_blocked(command: Program, reason: &str) {
+    let finished = command.run();
+    assert!(finished.status.code() == Some(1) && finished.stdout.contains(reason), "{finished}");
+}
+
+fn stop(server: Background) {
+    server.terminate();
+    let (status, lines) = server.finish();
+    assert!(status.success() && !lines.iter().any(|it| it.contains(" ERROR ")), "{lines:#?}");
+}
+
+#[test]
+fn a_kraft_node_keeps_its_data_and_cannot_return_once_it_has_served() {
+    let node = Node::new();
+    node.prepare(101).success();
+    node.prepare(101).success();
+    for expected in ["a\nb\nc\nd\n", "a\nb\nc\nd\nd\n"] {
+        let servers = ["broker", "controller"].map(|role| node.server(role).start());
+        eventually("the cluster is healthy", || {
+            node.janus("status").run().status.success().then_some(())
+        });
+        node.janus("produce kept").input("d\n").success();
+        let count = expected.lines().count();
+        assert_eq!(
+            node.janus(&format!("consume kept --from-beginning --max {count}")).success(),
+            expected
+        );
+        for kind in ["topics", "users", "acls", "quotas"] {
+            let listed = node.janus(&format!("{kind} list")).success();
+            assert!(listed.contains("kept") && !listed.contains("removed"), "{listed}");
+        }
+        servers.into_iter().for_each(stop);
+    }
+    assert_blocked(node.adopt("undo"), "a Janus broker has started");
+
+    // A lost store must not be replaced with the outdated copy.
+    fs::remove_dir_all(node.path("controller/metadata")).unwrap();
+    fs::remove_file(node.path("controller/metadata.checkpoint")).unwrap();
+    node.server("controller").start().wait_for("rejection", |it| it.contains("rejected as empty"));
+}
+
+#[test]
+fn a_kraft_node_returns_unchanged_until_a_broker_starts() {
+    let node = Node::new();
+    node.prepare(101).success();
+    let mut controller = node.server("controller").start();
+    controller.wait_for("import", |it| it.contains("Adopted Kafka's metadata"));
+    assert_blocked(node.adopt("undo"), "in use");
+    stop(controller);
+    node.adopt("undo").success();
+    node.adopt("undo").success();
+    node.assert_unchanged();
+    assert!(node.server("controller").run().failure(2).contains("not formatted"));
+    assert!(node.server("broker").run().failure(2).contains("janus adopt"));
+    assert_blocked(node.prepare(101), "an earlier attempt");
+}
+
+#[test]
+fn a_blocked_adoption_from_kraft_changes_nothing() {
+    let node = Node::new();
+    let plan = node.adopt("plan").success();
+    for expected in ["share consumers", "until the first Janus broker starts", "with 1 topic"] {
+        assert!(plan.contains(expected), "{plan}");
+    }
+    assert_blocked(node.prepare(1), "the ID of a broker");
+    assert_blocked(node.prepare(101).words("--controllers 102@127.0.0.1:1"), "Kafka's voters [1]");
+    assert_blocked(node.prepare(101).words("--set authorizer.class.name="), "has ACLs");
+    let segment = node.path("data/__cluster_metadata-0/00000000000000000000.log");
+    let bytes = fs::read(&segment).unwrap();
+    fs::write(&segment, &bytes[..bytes.len() - 1]).unwrap();
+    assert_blocked(node.prepare(101), "ends within the batch");
+    fs::write(&segment, bytes).unwrap();
+    node.assert_unchanged();
+    assert!(!node.path("etc").exists() && !node.path("controller").exists());
+}
