@@ -3,7 +3,7 @@
 use kafka::ErrorCode;
 use kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use metadata::features::TABLE;
+use metadata::features::{FIXED, TABLE};
 
 use super::Context;
 
@@ -19,7 +19,12 @@ pub(super) async fn api_versions(
     let finalized = context.broker.image().feature_levels.clone().unwrap_or_default();
     let mut response = kafka::api_versions_response();
     response.finalized_features_epoch = finalized.epoch;
-    for (name, range) in TABLE.supported(context.broker.build.max_level) {
+    let stored = TABLE.supported(context.broker.build.max_level).into_iter();
+    let stored = stored.map(|(name, range)| (name, range, finalized.level(name)));
+    let fixed = FIXED.iter().filter(|it| it.level > 0);
+    for (name, range, level) in
+        stored.chain(fixed.map(|it| (it.feature, it.level..=it.level, it.level)))
+    {
         let (min_version, max_version) = range.into_inner();
         // Clients before version 4 reject a feature whose minimum level is 0 (KAFKA-17011).
         if min_version > 0 || context.version >= 4 {
@@ -29,7 +34,6 @@ pub(super) async fn api_versions(
                 max_version,
             });
         }
-        let level = finalized.level(name);
         if level > 0 {
             response.finalized_features.push(FinalizedFeatureKey {
                 name: name.into(),

@@ -4,7 +4,7 @@ use kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureResult}
 use kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use metadata::Command;
 use metadata::control::UpdateFeatures;
-use metadata::features::FeatureUpdate;
+use metadata::features::{FIXED, FeatureUpdate, Fixed};
 
 use super::Context;
 use super::error::{ApiError, error_fields};
@@ -43,11 +43,29 @@ fn command(request: &UpdateFeaturesRequest) -> Result<Command, ApiError> {
         let reason = format!("A request can update at most {UPDATES_MAX} features.");
         return Err(ApiError::invalid_request(reason));
     }
+    let updates = request.feature_updates.iter().map(update).collect::<Result<_, _>>()?;
     Ok(Command::UpdateFeatures(UpdateFeatures {
-        updates: request.feature_updates.iter().map(update).collect::<Result<_, _>>()?,
+        updates: without_fixed(updates)?,
         validate_only: request.validate_only,
         reports: Default::default(),
     }))
+}
+
+/// An update of a fixed feature succeeds without effect if it asks for the fixed level.
+fn without_fixed(mut updates: Vec<FeatureUpdate>) -> Result<Vec<FeatureUpdate>, ApiError> {
+    let mut reasons = Vec::new();
+    for Fixed { feature, level, reason } in FIXED {
+        if updates.iter().any(|it| it.feature == feature && it.level != level) {
+            reasons.push(format!("{feature} is fixed at {level}, because {reason}"));
+        }
+        updates.retain(|it| it.feature != feature);
+    }
+    if reasons.is_empty() {
+        return Ok(updates);
+    }
+    let reason =
+        format!("{}; to complete an upgrade, run `janus features finalize`", reasons.join("; "));
+    Err(ApiError::new(kafka::ErrorCode::InvalidUpdateVersion, reason))
 }
 
 fn update(key: &FeatureUpdateKey) -> Result<FeatureUpdate, ApiError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use grpc::DescribeQuorumReply;
 use kafka::messages::ApiVersionsResponse;
-use metadata::features::{Build, INITIAL, JANUS_VERSION, Level, Levels, level_of};
+use metadata::features::{Build, FIXED, INITIAL, JANUS_VERSION, Level, Levels, level_of};
 use serde::Serialize;
 
 use super::state::Role;
@@ -73,7 +73,10 @@ impl Features {
             server.max_level = own.map(|it| it.max_version).or(has_no_features.then_some(INITIAL));
             if response.finalized_features_epoch >= self.epoch {
                 self.epoch = response.finalized_features_epoch;
-                let levels = response.finalized_features.iter();
+                // Like the controllers, list only the levels that a Janus cluster stores.
+                let is_fixed =
+                    |name: &str| own.is_some() && FIXED.iter().any(|it| it.feature == name);
+                let levels = response.finalized_features.iter().filter(|it| !is_fixed(&it.name));
                 self.finalized =
                     levels.map(|it| (it.name.to_string(), it.max_version_level)).collect();
             } else if self.finalized.is_empty() {

@@ -299,3 +299,15 @@ pub(crate) fn the_cluster_the_quorum_and_the_versions_are_described(cluster: &Cl
     has(&versions, &["Produce(0): ", "Fetch(1): ", "ApiVersions(18): "]);
     assert!(!versions.contains("UNKNOWN"), "{versions}");
 }
+
+pub(crate) fn kafka_features_sees_fixed_levels(cluster: &Cluster) {
+    let features = |words: &str| tool(cluster, "kafka-features", words);
+    has(
+        &features("describe"),
+        &["FinalizedVersionLevel: 4.3-IV0", "eligible.leader.replicas.version"],
+    );
+    features("upgrade --feature metadata.version=30 --feature group.version=1");
+    let rejected = cluster.kafka_tool("kafka-features", "upgrade --release-version 4.3").run();
+    assert!(!rejected.status.success(), "{rejected}");
+    has(&rejected.to_string(), &["Janus has no share groups", "janus features finalize"]);
+}

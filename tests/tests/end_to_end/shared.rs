@@ -46,6 +46,13 @@ fn java_topics_tool() {
 }
 
 #[test]
+fn java_operator_tools() {
+    with_any_cluster(&[], |cluster| {
+        cluster.run_cases(cases![kafka_tools::kafka_features_sees_fixed_levels]);
+    });
+}
+
+#[test]
 fn java_offsets_tools() {
     with_any_cluster(&[], |cluster| {
         cluster.run_cases(cases![
