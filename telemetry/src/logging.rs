@@ -13,9 +13,10 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::Rotation;
+use crate::{LogLevels, Rotation};
 
 /// What is logged unless `RUST_LOG` says otherwise. openraft's INFO is for its own developers, and it
 /// warns with every attempt to reach a member that is down. Its `raft` module also logs an error when
@@ -61,11 +62,14 @@ pub fn init_logging(logging: &Logging) -> io::Result<()> {
             logging.files,
         )?)),
     };
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(false);
+    let registry = tracing_subscriber::registry().with(LogLevels::install(filter));
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(writer)
+        .with_ansi(false)
+        .log_internal_errors(true);
     match logging.format {
-        LogFormat::Text => builder.event_format(KafkaLine).init(),
-        LogFormat::Json => builder.event_format(JsonLine).init(),
+        LogFormat::Text => registry.with(lines.event_format(KafkaLine)).init(),
+        LogFormat::Json => registry.with(lines.event_format(JsonLine)).init(),
     }
     Ok(())
 }

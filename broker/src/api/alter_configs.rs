@@ -12,10 +12,10 @@ use kafka::{ErrorCode, Str};
 use metadata::control::{AlterConfigs, ConfigOperation};
 use metadata::{BrokerId, Command, ConfigResource};
 
-use super::Context;
 use super::config_resource::{ResourceType, resource};
 use super::error::{ApiError, error_fields};
 use super::forward::forward;
+use super::{Context, loggers};
 
 /// How long to wait for the controller. Neither request has a timeout field.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -104,25 +104,30 @@ async fn alter(
         .filter(|it| !seen.insert(it.clone()))
         .collect();
     let me = context.broker.options.id;
-    let mut commands: Vec<Result<AlterConfigs, ApiError>> = changes
+    // `None` if this broker has applied the change itself.
+    let mut commands: Vec<Result<Option<AlterConfigs>, ApiError>> = changes
         .iter()
         .map(|change| match duplicates.contains(&(change.kind, change.name.clone())) {
             true => Err(ApiError::invalid_request("Each resource must appear at most once.")),
-            false => command(change, options, me).and_then(|it| check_group(context, it)),
+            false if change.kind == ResourceType::BrokerLogger.wire() && !options.replace => {
+                alter_loggers(context, change, options).map(|()| None)
+            }
+            false => command(change, options, me).and_then(|it| check_group(context, it)).map(Some),
         })
         .collect();
     for command in &mut commands {
-        if let Ok(change) = command
+        if let Ok(Some(change)) = command
             && let Err(rejection) = check_network(context, change).await
         {
             *command = Err(rejection);
         }
     }
     let valid_commands: Vec<Command> =
-        commands.iter().flatten().map(|it| Command::AlterConfigs(it.clone())).collect();
+        commands.iter().flatten().flatten().map(|it| Command::AlterConfigs(it.clone())).collect();
     let mut outcomes = forward(context, &valid_commands, TIMEOUT).await.into_iter();
     let results = changes.into_iter().zip(commands).map(|(change, command)| {
         let outcome = command.and_then(|command| {
+            let Some(command) = command else { return Ok(()) };
             let outcome = outcomes.next().expect("one outcome for each command");
             outcome.map(drop).map_err(|it| to_kafka_error(&command.resource, it))
         });
@@ -171,6 +176,38 @@ fn to_kafka_error(resource: &ConfigResource, error: ApiError) -> ApiError {
 }
 
 fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<AlterConfigs, ApiError> {
+    check_keys(change)?;
+    let resource = match ResourceType::parse(change.kind)? {
+        ResourceType::Topic if change.name.is_empty() => {
+            return Err(ApiError::invalid_request("Default topic resources are not allowed."));
+        }
+        ResourceType::Group if change.name.is_empty() => {
+            return Err(ApiError::invalid_request("Default group resources are not allowed."));
+        }
+        // A broker that is down cannot receive the request that cordons it.
+        ResourceType::Broker if !options.replace && is_cordon(change) => {
+            resource(change.kind, &change.name, change.name.parse().unwrap_or(me))?
+        }
+        _ => resource(change.kind, &change.name, me)?,
+    };
+    Ok(AlterConfigs {
+        resource,
+        replace: options.replace,
+        operations: operations(change)?,
+        validate_only: options.validate_only,
+    })
+}
+
+fn alter_loggers(
+    context: &Context,
+    change: &Change,
+    options: AlterOptions,
+) -> Result<(), ApiError> {
+    check_keys(change)?;
+    loggers::alter(context, &change.name, &operations(change)?, options.validate_only)
+}
+
+fn check_keys(change: &Change) -> Result<(), ApiError> {
     let mut seen = BTreeSet::new();
     if change.operations.iter().any(|(key, ..)| !seen.insert(key)) {
         return Err(ApiError::invalid_request("Error due to duplicate config keys"));
@@ -185,19 +222,10 @@ fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<Alter
         let unset = unset.join(", ");
         return Err(ApiError::invalid_request(format!("Null value not supported for : {unset}")));
     }
-    let resource = match ResourceType::parse(change.kind)? {
-        ResourceType::Topic if change.name.is_empty() => {
-            return Err(ApiError::invalid_request("Default topic resources are not allowed."));
-        }
-        ResourceType::Group if change.name.is_empty() => {
-            return Err(ApiError::invalid_request("Default group resources are not allowed."));
-        }
-        // A broker that is down cannot receive the request that cordons it.
-        ResourceType::Broker if !options.replace && is_cordon(change) => {
-            resource(change.kind, &change.name, change.name.parse().unwrap_or(me))?
-        }
-        _ => resource(change.kind, &change.name, me)?,
-    };
+    Ok(())
+}
+
+fn operations(change: &Change) -> Result<Vec<(String, ConfigOperation)>, ApiError> {
     let operations = change.operations.iter().map(|(key, operation, value)| {
         let value = || value.as_deref().unwrap_or_default().to_owned();
         let operation = match *operation {
@@ -211,12 +239,7 @@ fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<Alter
         };
         Ok((key.to_string(), operation))
     });
-    Ok(AlterConfigs {
-        resource,
-        replace: options.replace,
-        operations: operations.collect::<Result<_, _>>()?,
-        validate_only: options.validate_only,
-    })
+    operations.collect()
 }
 
 /// Whether a change only cordons or uncordons a whole broker, which that broker need not validate.

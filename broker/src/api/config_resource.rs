@@ -60,8 +60,7 @@ pub(super) fn resource(kind: i8, name: &Str, me: BrokerId) -> Result<ConfigResou
             ))),
         },
         ResourceType::BrokerLogger => Err(ApiError::invalid_request(
-            "Log levels cannot be read or changed while a broker runs: start it with RUST_LOG, for \
-             example RUST_LOG=info,janus_broker=debug",
+            "Log levels can only be changed with IncrementalAlterConfigs.",
         )),
         ResourceType::ClientMetrics => {
             named("Client metrics subscription name")?;
@@ -97,6 +96,6 @@ mod tests {
             assert_eq!((error.code, &*error.message), (ErrorCode::InvalidRequest, expected));
         }
         assert_eq!(parse(2, "").unwrap_err().code, ErrorCode::InvalidTopicException);
-        assert!(parse(8, "7").unwrap_err().message.contains("RUST_LOG"));
+        assert!(parse(8, "7").unwrap_err().message.contains("IncrementalAlterConfigs"));
     }
 }

@@ -11,9 +11,9 @@ use kafka::messages::describe_configs::{
 use kafka::{ErrorCode, Str};
 use metadata::{ClusterImage, ConfigResource};
 
-use super::Context;
-use super::config_resource::resource;
+use super::config_resource::{ResourceType, resource};
 use super::error::{ApiError, error_fields};
+use super::{Context, loggers};
 use crate::replica::dynamic_settings;
 
 /// The limit on config entries in one response. This many take about 100 MB.
@@ -55,15 +55,21 @@ pub(super) async fn describe_configs(
                     "The response would have more than {ENTRIES_MAX} entries: request fewer \
                      resources at once"
                 ))),
-                _ => describe(it, &image, &settings),
+                _ if it.resource_type == ResourceType::BrokerLogger.wire() => {
+                    loggers::describe(&context, &it.resource_name).map(|entries| {
+                        entries.into_iter().filter(|entry| is_wanted(it, &entry.name)).collect()
+                    })
+                }
+                _ => describe(it, &image, &settings).map(|entries| {
+                    let wanted = entries.into_iter().filter(|entry| is_wanted(it, &entry.name));
+                    wanted.map(|entry| entry.into_wire(&request)).collect()
+                }),
             };
             let (error_code, error_message) = error_fields(&described);
             // Unlike other APIs, DescribeConfigs returns an empty message instead of null on
             // success.
             let error_message = error_message.or(Some(Str::new()));
-            let entries = described.unwrap_or_default();
-            let wanted = entries.into_iter().filter(|entry| is_wanted(it, &entry.name));
-            let configs: Vec<_> = wanted.map(|entry| entry.into_wire(&request)).collect();
+            let configs: Vec<_> = described.unwrap_or_default();
             remaining = remaining.saturating_sub(configs.len());
             DescribeConfigsResult {
                 error_code,

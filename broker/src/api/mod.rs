@@ -45,6 +45,7 @@ mod init_producer_id;
 mod list_config_resources;
 mod list_offsets;
 mod list_partition_reassignments;
+mod loggers;
 mod lookup;
 mod metadata;
 mod offsets_for_leader_epoch;

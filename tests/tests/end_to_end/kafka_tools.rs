@@ -311,3 +311,16 @@ pub(crate) fn kafka_features_sees_fixed_levels(cluster: &Cluster) {
     assert!(!rejected.status.success(), "{rejected}");
     has(&rejected.to_string(), &["Janus has no share groups", "janus features finalize"]);
 }
+
+pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
+    let loggers =
+        |words: &str| tool(cluster, "kafka-configs", &format!("--broker-logger 1 {words}"));
+    loggers("--alter --add-config janus_broker.replica=TRACE,audit=FATAL");
+    loggers("--alter --delete-config audit");
+    // Some levels are ERROR, which `tool` would take for a failure.
+    let described = cluster.kafka_tool("kafka-configs", "--broker-logger 1 --describe").success();
+    has(&described, &["janus_broker.replica=TRACE", "audit=INFO", "root=INFO"]);
+    // The first change turned off the audit of the second.
+    let audited = cluster.logs().into_iter().map(|it| it.1.matches("changed log levels").count());
+    assert_eq!(audited.sum::<usize>(), 1);
+}

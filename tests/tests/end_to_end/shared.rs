@@ -48,7 +48,10 @@ fn java_topics_tool() {
 #[test]
 fn java_operator_tools() {
     with_any_cluster(&[], |cluster| {
-        cluster.run_cases(cases![kafka_tools::kafka_features_sees_fixed_levels]);
+        cluster.run_cases(cases![
+            kafka_tools::kafka_features_sees_fixed_levels,
+            kafka_tools::kafka_configs_changes_log_levels
+        ]);
     });
 }
 

@@ -1,0 +1,94 @@
+//! The log levels of this process, which can change while it runs.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::{EnvFilter, Registry, reload};
+
+static CURRENT: OnceLock<Mutex<LogLevels>> = OnceLock::new();
+
+/// Levels by prefix of the module path. The empty prefix is the default.
+pub struct LogLevels {
+    initial: BTreeMap<String, LevelFilter>,
+    current: BTreeMap<String, LevelFilter>,
+    /// The directives of `RUST_LOG` that select spans or fields.
+    others: Vec<String>,
+    handle: reload::Handle<EnvFilter, Registry>,
+}
+
+impl LogLevels {
+    /// `None` before [`crate::init_logging`].
+    pub fn lock() -> Option<MutexGuard<'static, Self>> {
+        Some(CURRENT.get()?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the filter that the levels control.
+    pub(crate) fn install(filter: EnvFilter) -> reload::Layer<EnvFilter, Registry> {
+        let (levels, layer) = Self::new(filter);
+        CURRENT.set(Mutex::new(levels)).ok();
+        layer
+    }
+
+    fn new(filter: EnvFilter) -> (Self, reload::Layer<EnvFilter, Registry>) {
+        let (mut initial, mut others) = (BTreeMap::new(), Vec::new());
+        for directive in filter.to_string().split_terminator(',') {
+            let (prefix, level) = directive.rsplit_once('=').unwrap_or(("", directive));
+            match level.parse() {
+                Ok(level) if !prefix.contains(['[', ']']) => {
+                    _ = initial.insert(prefix.into(), level)
+                }
+                _ => others.push(directive.to_owned()),
+            }
+        }
+        let (layer, handle) = reload::Layer::new(filter);
+        (Self { current: initial.clone(), initial, others, handle }, layer)
+    }
+
+    /// The prefixes that have a level of their own.
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.current.keys().map(String::as_str)
+    }
+
+    /// The level of the longest matching prefix.
+    pub fn get(&self, module: &str) -> LevelFilter {
+        let longest = self.current.iter().rfind(|(prefix, _)| module.starts_with(*prefix));
+        longest.map_or(LevelFilter::OFF, |(_, level)| *level)
+    }
+
+    /// `None` restores what the prefix had at startup.
+    pub fn set(&mut self, prefix: &str, level: Option<LevelFilter>) {
+        match level.or(self.initial.get(prefix).copied()) {
+            Some(level) => self.current.insert(prefix.into(), level),
+            None => self.current.remove(prefix),
+        };
+        let directives = self.current.iter().map(|(prefix, level)| match prefix.is_empty() {
+            true => level.to_string(),
+            false => format!("{prefix}={level}"),
+        });
+        let directives = Vec::from_iter(directives.chain(self.others.iter().cloned()));
+        // This fails only if the subscriber is gone.
+        self.handle.reload(EnvFilter::builder().parse_lossy(directives.join(","))).ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::layer::SubscriberExt;
+
+    use super::*;
+
+    #[test]
+    fn a_change_applies_at_once_and_keeps_the_other_directives() {
+        let (mut levels, layer) = LogLevels::new(EnvFilter::new("info,a=warn,a::quiet=off"));
+        let _guard = tracing::subscriber::set_default(Registry::default().with(layer));
+        let is_enabled = || tracing::enabled!(target: "a::b", Level::DEBUG);
+        assert!(!is_enabled());
+        levels.set("a", Some(LevelFilter::DEBUG));
+        assert!(is_enabled() && !tracing::enabled!(target: "a::quiet", Level::ERROR));
+        levels.set("a", None);
+        assert!(!is_enabled());
+        assert_eq!(["", "a::b"].map(|it| levels.get(it)), [LevelFilter::INFO, LevelFilter::WARN]);
+    }
+}
