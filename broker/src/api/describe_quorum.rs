@@ -46,10 +46,17 @@ pub(super) async fn describe_quorum(
 }
 
 fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumResponse {
-    let (voters, observers): (Vec<_>, Vec<_>) = reply.members.iter().partition(|it| it.voter);
-    let states = |members: Vec<&grpc::QuorumMember>| {
-        members.into_iter().map(|member| state(member, version)).collect()
+    let (voters, observers): (Vec<_>, Vec<_>) =
+        reply.members.iter().chain(&reply.observers).partition(|it| it.voter);
+    // Tools compute every lag from the leader's log end. Voters without a log directory share one store.
+    let state = |member: &grpc::QuorumMember| match member.voter && member.directory_id.is_empty() {
+        true => ReplicaState {
+            log_end_offset: offset(reply.committed_offset),
+            ..state(member, version)
+        },
+        false => state(member, version),
     };
+    let states = |members: Vec<&grpc::QuorumMember>| members.into_iter().map(state).collect();
     let nodes = reply.members.iter().filter(|_| version >= NODES_FROM);
     let problem = reply.store_problem().filter(|_| version >= NODES_FROM);
     let term = reply.epoch.map_or(0, |it| it.term);

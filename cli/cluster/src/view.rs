@@ -343,6 +343,9 @@ impl QuorumView {
                 .iter()
                 .zip(silent)
                 .map(|(voter, is_silent)| {
+                    // In ZooKeeper mode, the offset is that of the ensemble.
+                    let has_log =
+                        !voter.replica_directory_id.is_nil() || voter.last_fetch_timestamp >= 0;
                     let view = ControllerView {
                         is_silent,
                         endpoint: endpoint(voter.replica_id),
@@ -350,7 +353,7 @@ impl QuorumView {
                         directory_id: Some(&voter.replica_directory_id)
                             .filter(|id| !id.is_nil())
                             .map(format_uuid),
-                        log_end_offset: known(voter.log_end_offset),
+                        log_end_offset: known(voter.log_end_offset).filter(|_| has_log),
                         last_fetch_timestamp_ms: known(voter.last_fetch_timestamp),
                         last_caught_up_timestamp_ms: known(voter.last_caught_up_timestamp),
                     };

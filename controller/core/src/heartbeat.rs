@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use metadata::{BrokerId, ClusterImage, Offset};
 
-use crate::liveness::{Beat, HeartbeatAction, Sessions};
+use crate::liveness::{Beat, BrokerProgress, HeartbeatAction, Sessions};
 
 /// Wraps [`Sessions`] with a clock and a lock, which is only held briefly.
 #[derive(Debug)]
@@ -116,6 +116,10 @@ impl Heartbeats {
     pub fn next_expiry(&self) -> Option<Instant> {
         let expiry_ms = self.lock().next_expiry_ms()?;
         Some(self.started + Duration::from_millis(expiry_ms))
+    }
+
+    pub fn progress(&self) -> Vec<BrokerProgress> {
+        self.lock().progress(self.now_ms())
     }
 
     pub fn is_caught_up(&self, id: BrokerId) -> bool {

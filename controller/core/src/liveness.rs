@@ -44,6 +44,15 @@ pub enum HeartbeatAction {
     Leave,
 }
 
+/// How far a broker had applied the metadata at its last heartbeat.
+#[derive(Clone, Copy, Debug)]
+pub struct BrokerProgress {
+    pub id: BrokerId,
+    pub applied: Option<Offset>,
+    pub heartbeat_age_ms: u64,
+    pub caught_up_age_ms: Option<u64>,
+}
+
 /// The heartbeat sessions of one active controller.
 #[derive(Debug)]
 pub struct Sessions {
@@ -75,6 +84,8 @@ struct Session {
     /// applied this offset.
     registered_at: Offset,
     applied: Option<Offset>,
+    /// The time of the last heartbeat at which the broker had applied all metadata.
+    last_caught_up_ms: Option<u64>,
     /// The offset at which controlled shutdown moved the broker's leaderships.
     shutdown_at: Option<Offset>,
 }
@@ -110,6 +121,7 @@ impl Sessions {
             revived: None,
             registered_at,
             applied: None,
+            last_caught_up_ms: None,
             shutdown_at: None,
         }
     }
@@ -131,6 +143,9 @@ impl Sessions {
         session.expires_at_ms = now_ms + self.timeout_ms;
         session.extended = false;
         session.applied = session.applied.max(beat.applied);
+        if session.applied >= Some(offset) {
+            session.last_caught_up_ms = Some(now_ms);
+        }
         if !std::mem::replace(&mut session.alive, true) {
             self.revivals += 1;
             session.revived = Some(self.revivals);
@@ -197,6 +212,17 @@ impl Sessions {
     /// Whether the broker's session was renewed by a heartbeat after `since_ms`.
     pub fn has_heartbeat_since(&self, id: BrokerId, since_ms: u64) -> bool {
         self.sessions.get(&id).is_some_and(|it| it.has_heartbeat && since_ms < it.last_heartbeat_ms)
+    }
+
+    /// The progress of the live brokers that have sent a heartbeat.
+    pub fn progress(&self, now_ms: u64) -> Vec<BrokerProgress> {
+        let live = self.sessions.iter().filter(|(_, it)| it.alive && it.has_heartbeat);
+        Vec::from_iter(live.map(|(id, it)| BrokerProgress {
+            id: *id,
+            applied: it.applied,
+            heartbeat_age_ms: now_ms.saturating_sub(it.last_heartbeat_ms),
+            caught_up_age_ms: it.last_caught_up_ms.map(|at| now_ms.saturating_sub(at)),
+        }))
     }
 
     pub fn live(&self) -> BTreeSet<BrokerId> {

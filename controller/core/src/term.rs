@@ -615,7 +615,7 @@ async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) ->
     Probe { id, broker_epoch }
 }
 
-fn unix_ms() -> i64 {
+pub(crate) fn unix_ms() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.as_millis().try_into().unwrap_or(i64::MAX)
 }

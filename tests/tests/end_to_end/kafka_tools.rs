@@ -282,7 +282,12 @@ pub(crate) fn the_cluster_the_quorum_and_the_versions_are_described(cluster: &Cl
         let leader: i64 = field("LeaderId").parse().unwrap();
         (status["controller"]["id"] == leader).then_some(())
     });
-    let replication = tool(cluster, "kafka-metadata-quorum", "describe --replication");
+    let replication = eventually("all brokers are observers without lag", || {
+        let table = tool(cluster, "kafka-metadata-quorum", "describe --replication");
+        let observers = table.lines().filter(|it| it.contains("Observer"));
+        let lags = observers.map(|it| it.split_whitespace().nth(3).unwrap());
+        lags.eq(["0"; 3]).then_some(table)
+    });
     assert_eq!(replication.matches("Follower").count(), 2, "{replication}");
     assert_eq!(replication.matches("Leader").count(), 1, "{replication}");
 

@@ -145,6 +145,21 @@ impl ControllerService {
         }
     }
 
+    /// The brokers as observers of the quorum (KIP-836). A raft log also has entries without metadata, so
+    /// a broker that has applied the `published` offset is at the `committed` one.
+    fn observers(&self, published: Offset, committed: Offset) -> Vec<grpc::QuorumMember> {
+        let now_ms = crate::term::unix_ms();
+        let timestamp = |age_ms: u64| now_ms.saturating_sub_unsigned(age_ms);
+        let end = |applied: Offset| if applied < published { applied } else { committed };
+        Vec::from_iter(self.heartbeats.progress().into_iter().map(|it| grpc::QuorumMember {
+            id: it.id,
+            log_end_offset: it.applied.map_or(-1, |it| end(it).cast_signed()),
+            last_fetch_timestamp_ms: timestamp(it.heartbeat_age_ms),
+            last_caught_up_timestamp_ms: it.caught_up_age_ms.map_or(-1, timestamp),
+            ..Default::default()
+        }))
+    }
+
     fn is_active(&self) -> bool {
         self.leadership.borrow().leader == Some(self.id)
     }
@@ -279,7 +294,12 @@ impl grpc::controller_server::Controller for ControllerService {
         let QuorumState { mode, committed_offset, members, zookeeper_connect } =
             self.multiplexer.state();
         let described = self.publication.current().filter(|_| !seeks_active);
+        // Standbys, which send a report, have no use for the observers.
+        let observed = described.as_ref().filter(|_| request.report.is_none());
         let mut reply = DescribeQuorumReply {
+            observers: observed
+                .map(|it| self.observers(it.offset, committed_offset))
+                .unwrap_or_default(),
             build: Some(features::to_wire(&self.builds.own)),
             bootstrap_level: self.builds.bootstrap_level.into(),
             healing: described.as_ref().map(|_| self.healing.describe()).unwrap_or_default(),
