@@ -158,7 +158,7 @@ switch-model: build-test-programs ## Run the model checker of the mode switch
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress doc-tests differential stream-processors adoption \
-	    adoption-kraft kubernetes
+	    adoption-kraft dashboards kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation
@@ -282,6 +282,15 @@ adoption-kraft: build-test-programs tools-test ## Adopt Kafka 4.3 and 3.9 cluste
 	    JANUS_BIN_DIR=$(TESTING) tests/setup/isolate $(PYTHON_HOME)/bin/python -u \
 	        tests/compatibility/adoption_kraft.py $$libs $(RESULTS)/adoption-kraft || exit 1; \
 	done
+
+# The package is only unpacked, because installing it would start a service.
+PROMETHEUS_HOME ?= $(HOME)/.cache/janus/prometheus
+$(PROMETHEUS_HOME)/usr/bin/prometheus:
+	mkdir -p $(PROMETHEUS_HOME)
+	cd $(PROMETHEUS_HOME) && apt-get download prometheus && dpkg -x prometheus_*.deb . && rm prometheus_*.deb
+
+dashboards: $(PROMETHEUS_HOME)/usr/bin/prometheus build-test-programs ## Check the recording rules in Prometheus (root)
+	$(ISOLATED_PYTHON) tests/compatibility/dashboards.py $< $(RESULTS)/dashboards
 
 # Runs the Flink job on the shop's events, and compares its output with a batch computation.
 flink: build-test-programs flink-job

@@ -16,6 +16,12 @@ scrape_configs:
       - targets: [127.0.0.1:9492, 127.0.0.1:9493, 127.0.0.1:9494]
         labels:
           cluster: local
+    # kafka-exporter.yml records these metrics again, for the whole cluster. Remove this if you do not load that file.
+    metric_relabel_configs:
+      - source_labels: [__name__]
+        regex: (kafka_topic_partition_(current|oldest)_offset|kafka_consumergroup_current_offset)
+        target_label: __name__
+        replacement: scraped:$1
   - job_name: janus-controller
     static_configs:
       - targets: [127.0.0.1:9592, 127.0.0.1:9593, 127.0.0.1:9594]

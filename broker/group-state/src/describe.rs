@@ -53,12 +53,14 @@ impl Coordinator {
             protocol_type: group.protocol_type.clone().unwrap_or_default(),
             group_type: "classic",
             state: group.state.as_str(),
+            members: group.members.len(),
         });
         classic.chain(self.consumer_groups.values().map(|group| ListedGroup {
             group_id: group.id.clone(),
             protocol_type: CONSUMER.into(),
             group_type: "consumer",
             state: group.state_name(),
+            members: group.member_count(),
         }))
     }
 }

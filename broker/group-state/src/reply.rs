@@ -171,6 +171,8 @@ pub struct ListedGroup {
     pub group_type: &'static str,
     /// The name of the state. Classic groups and consumer groups have different states.
     pub state: &'static str,
+    /// The number of members.
+    pub members: usize,
 }
 
 /// Why a request is rejected. Most variants map to the Kafka error of the same name. The messages

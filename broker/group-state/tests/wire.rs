@@ -363,6 +363,7 @@ fn administration_of_all_versions() {
             ((version >= 4).into(), (version >= 5).into())
         );
         let listed = [ListedGroup {
+            members: 1,
             group_type: "classic",
             group_id: "g".into(),
             protocol_type: "consumer".into(),

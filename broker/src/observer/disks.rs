@@ -67,3 +67,18 @@ pub(super) fn write_corruption(page: &mut Page, metrics: &Metrics) {
         page.counter(name, help, counter.get());
     }
 }
+
+/// Kafka exports these totals as gauges. A kernel without I/O accounting has no samples.
+pub(super) fn write_traffic(page: &mut Page) {
+    let (read, written) = procinfo::own_disk_bytes().unzip();
+    for (kind, help, bytes) in [
+        ("read", "Bytes that this process has read from disks", read),
+        ("write", "Bytes that this process has written to disks", written),
+    ] {
+        let name = format!("kafka_server_kafkaserver_linux_disk_{kind}_bytes");
+        let mut family = page.family(&name, Kind::Gauge, help);
+        if let Some(bytes) = bytes {
+            family.sample(&[], bytes);
+        }
+    }
+}

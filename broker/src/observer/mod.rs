@@ -131,6 +131,7 @@ impl Observed for Observer {
         partitions::write(page, &self.broker, &self.broker.image());
         disks::write(page, &self.broker.replicas);
         disks::write_corruption(page, metrics);
+        disks::write_traffic(page);
         strays::write(page, &self.broker.replicas);
         let prefix = "kafka_server_replicamanager";
         page.counter(
@@ -194,7 +195,7 @@ impl Observer {
         let groups = self.broker.groups.clone();
         // Wait on the scrape's own thread, because the coordinators' threads must not block.
         let fetching = timeout(GROUPS_TIMEOUT, fetch_groups(groups));
-        let Ok(Coordinated { states, offsets, left_out }) =
+        let Ok(Coordinated { states, members, offsets, left_out }) =
             tokio::runtime::Handle::current().block_on(fetching)
         else {
             return;
@@ -238,6 +239,10 @@ impl Observer {
             "Groups omitted from the per-group metrics because of the series limit",
             left_out,
         );
+        let mut family = page.family("janus_group_members", Kind::Gauge, "Members of a group");
+        for (group, count) in members {
+            family.sample(&[("consumergroup", &*group)], count);
+        }
         let name = "kafka_consumergroup_current_offset";
         let help = "Committed offset of a consumer group, reported by its coordinator";
         let mut family = page.family(name, Kind::Gauge, help);
@@ -258,11 +263,24 @@ impl Observer {
             "1 starting, 2 recovery, 3 running, 6 pending controlled shutdown",
             self.state() as u8,
         );
-        page.gauge(
-            "kafka_server_broker_metadata_metrics_last_applied_record_offset",
-            "Offset of the metadata that this broker has applied",
-            published.offset,
+        // The second spelling is that of Strimzi's JMX exporter rules.
+        for group in ["broker_metadata_metrics", "brokermetadatametrics"] {
+            page.gauge(
+                &format!("kafka_server_{group}_last_applied_record_offset"),
+                "Offset of the metadata that this broker has applied",
+                published.offset,
+            );
+        }
+        let (id, image) = (broker.options.id, broker.image());
+        let mut family = page.family(
+            "janus_broker_info",
+            Kind::Gauge,
+            "ID and first advertised address of this broker",
         );
+        if let Some(listener) = image.brokers.get(&id).and_then(|it| it.listeners.first()) {
+            let address = config::address::endpoint(&listener.host, listener.port);
+            family.sample(&[("id", &id.to_string()), ("address", &address)], 1);
+        }
         page.gauge("janus_metadata_offset", "Offset of the newest metadata", published.offset);
         page.gauge(
             "janus_controller_generation",
@@ -310,6 +328,7 @@ struct Position {
 struct Coordinated {
     /// The type and the state of each group.
     states: Vec<(&'static str, &'static str)>,
+    members: Vec<(Name, usize)>,
     offsets: Vec<Position>,
     left_out: usize,
 }
@@ -321,12 +340,13 @@ async fn fetch_groups(groups: Arc<Groups>) -> Coordinated {
     for reply in groups.call_all(list).await {
         let Reply::ListGroups(Ok(listed)) = reply else { continue };
         found.states.extend(listed.iter().map(|group| (group.group_type, group.state)));
-        ids.extend(listed.into_iter().map(|group| group.group_id));
+        ids.extend(listed.into_iter().map(|group| (group.group_id, group.members)));
     }
     ids.sort();
     found.left_out = ids.len().saturating_sub(MEASURED_GROUPS);
     ids.truncate(MEASURED_GROUPS);
-    for group in ids {
+    for (group, members) in ids {
+        found.members.push((group.clone(), members));
         let fetch = FetchOffsets {
             group_id: group.clone(),
             topics: None,

@@ -162,6 +162,12 @@ fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
             led(it, offsets.high_watermark - offsets.last_stable_offset)
         },
     );
+    each("janus_partition_leader", "ID of the leader, reported by itself", &|it| {
+        led(it, it.partition.leader?.into())
+    });
+    each("janus_partition_leader_is_preferred", "Whether the preferred replica leads", &|it| {
+        led(it, i64::from(it.partition.leader == it.partition.replicas.first().copied()))
+    });
     each("kafka_log_log_size", "Bytes of a replica's log", &|it| {
         Some(it.measured?.size_bytes as i64)
     });

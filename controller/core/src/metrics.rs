@@ -278,7 +278,8 @@ impl Observer {
         };
         let name = "kafka_server_raftmetrics_current_state";
         let mut family = page.family(name, Kind::Gauge, "Current state of this quorum member");
-        family.sample(&[("state", state)], 1);
+        // Strimzi's dashboards use the second label.
+        family.sample(&[("state", state), ("current_state", state)], 1);
     }
 }
 

@@ -49,6 +49,12 @@ pub fn stat(pid: i32) -> Option<ProcessStat> {
     Some(Process::new(pid).ok()?.stat().ok()?.into())
 }
 
+/// The bytes that this process has read from and written to storage.
+pub fn own_disk_bytes() -> Option<(u64, u64)> {
+    let io = Process::myself().ok()?.io().ok()?;
+    Some((io.read_bytes, io.write_bytes))
+}
+
 pub fn resident_bytes(pid: i32) -> Option<u64> {
     Some(Process::new(pid).ok()?.statm().ok()?.resident * procfs::page_size())
 }

@@ -15,6 +15,10 @@ const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 impl ConsumerGroup {
+    pub(crate) fn member_count(&self) -> usize {
+        self.state.members.len()
+    }
+
     pub(crate) fn state_name(&self) -> &'static str {
         let state = &self.state;
         if self.is_empty() {
