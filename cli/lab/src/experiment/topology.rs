@@ -54,6 +54,14 @@ impl Topology {
         Duration::from_millis(ms.into())
     }
 
+    /// The longest one-way latency between two regions.
+    pub(crate) fn latency_max(&self) -> Duration {
+        let regions = self.regions.iter().map(|it| Some(it.as_str()));
+        let all =
+            regions.clone().flat_map(|from| regions.clone().map(move |to| self.latency(from, to)));
+        all.max().unwrap_or_default()
+    }
+
     /// Sets the latency of all links between these servers.
     pub(crate) fn apply(&self, network: &Network<ServerId>, servers: &[ServerId]) {
         for from in servers {

@@ -7,10 +7,11 @@ use std::time::Duration;
 use client::{Bootstrap, Change, Client, Resource};
 use tokio::task::JoinSet;
 
+use crate::experiment::Topology;
 use crate::gap::{Gaps, Silence};
 use crate::publisher::{RunClock, lock};
 
-/// The interval between requests, regardless of how many are in flight.
+/// The shortest interval between requests, regardless of how many are in flight.
 const INTERVAL_US: u64 = 50_000;
 /// The timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,12 +66,20 @@ fn lost(writes: &[Write], now: Option<u64>) -> Option<u64> {
 
 impl Requests {
     /// Starts altering the topic's configuration.
-    pub(super) fn begin(bootstrap: Bootstrap, topic: String, clock: RunClock) -> Self {
+    pub(super) fn begin(
+        bootstrap: Bootstrap,
+        topic: String,
+        clock: RunClock,
+        topology: &Topology,
+    ) -> Self {
+        // A Kafka broker forwards one request at a time, and each takes at least two round trips. At
+        // a higher rate, its queue would grow until the cluster seemed to have no controller.
+        let interval_us = INTERVAL_US.max(8 * topology.latency_max().as_micros() as u64);
         let gaps = Arc::new(Mutex::new(Gaps::new(1)));
         let writes = Arc::<Mutex<Vec<Write>>>::default();
         let mut asking = JoinSet::new();
         let (to, of) = (bootstrap.clone(), topic.clone());
-        asking.spawn(ask_on_schedule(to, of, clock, gaps.clone(), writes.clone()));
+        asking.spawn(ask_on_schedule(interval_us, to, of, clock, gaps.clone(), writes.clone()));
         Self { clock, bootstrap, topic, gaps, writes, asking }
     }
 
@@ -126,6 +135,7 @@ impl Requests {
 }
 
 async fn ask_on_schedule(
+    interval_us: u64,
     bootstrap: Bootstrap,
     topic: String,
     clock: RunClock,
@@ -135,7 +145,7 @@ async fn ask_on_schedule(
     let mut asked = JoinSet::new();
     let first_us = clock.now_us();
     for number in 0.. {
-        let due_us = first_us + number * INTERVAL_US;
+        let due_us = first_us + number * interval_us;
         clock.sleep_until(due_us).await;
         while asked.try_join_next().is_some() {}
         lock(&gaps).sent(0, due_us);

@@ -151,7 +151,8 @@ impl Repeat<'_> {
         let elections = ElectionWatcher::begin(self.system, self.experiment).await;
         let bootstrap = system.bootstrap()?;
         let group = settings::group_id(topic);
-        let admin = Requests::begin(bootstrap.clone(), topic.to_owned(), clock);
+        let admin =
+            Requests::begin(bootstrap.clone(), topic.to_owned(), clock, &self.experiment.topology);
         let metadata_watcher = MetadataWatcher::begin(&bootstrap, topic, &group, clock);
         let collector = Collector::begin(self.system, topic, clock);
         let meter = Meter::begin(self.system);
