@@ -115,8 +115,16 @@ impl SweepReport {
         let mut line: Vec<(f64, Option<f64>)> =
             xs.iter().copied().zip(series.medians.clone()).collect();
         line.sort_by(|one, other| one.0.total_cmp(&other.0));
-        // With two systems, one has its figures on the left of the marks and one on the right.
-        let (class, dx) = if position == 0 { ("c halo e", -8) } else { ("c halo", 8) };
+        // With two systems, the higher figure is on the left of its mark, and the lower one on the right.
+        let label_at = |index: usize| {
+            let own = (series.medians[index], position == 0);
+            let mut all = of.series.iter().enumerate();
+            match all.any(|(other, it)| (it.medians[index], other == 0) > own) {
+                true if own.0.is_some_and(|it| y(it) + 14.0 < HEIGHT) => ("c halo", 8, 14.0),
+                true => ("c halo", 8, -7.0),
+                false => ("c halo e", -8, -7.0),
+            }
+        };
         html! {
             @for pair in line.windows(2).filter(|_| is_numeric) {
                 @if let [(x1, Some(from)), (x2, Some(to))] = pair {
@@ -129,7 +137,8 @@ impl SweepReport {
                     @let value = of.metric.show(Some(middle));
                     (mark(style, &x, y(middle), "mark", &format!("{}: {value}", text::escape(&series.name))))
                     @if of.series.len() <= 2 && xs.len() <= 5 {
-                        (text(&x, y(middle) - 7.0, &value, &format!("{class} wide"), dx))
+                        @let (class, dx, dy) = label_at(index);
+                        (text(&x, y(middle) + dy, &value, &format!("{class} wide"), dx))
                     }
                 }
             }
