@@ -630,7 +630,7 @@ fn append(following: &Following, data: PartitionData) -> Result<PartitionOutcome
     let advances = !records.is_empty();
     let log_start_offset = partition.append_fetched(
         leader_epoch,
-        vec![records.to_bytes()],
+        records.to_bytes(),
         purged.is_some(),
         data.high_watermark,
         data.log_start_offset,

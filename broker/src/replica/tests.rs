@@ -113,7 +113,7 @@ impl Broker {
             batch.partition_leader_epoch = leader_epoch;
             batch.push_next(0, None, Some(b"record"));
             self.partition()
-                .append_fetched(leader_epoch, vec![batch.build().unwrap()], true, offset + 1, 0, 0)
+                .append_fetched(leader_epoch, batch.build().unwrap(), true, offset + 1, 0, 0)
                 .unwrap();
         }
     }
@@ -433,7 +433,7 @@ async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_i
         assert_eq!(view.drop_limit(1, &broker.partition()), limit);
     }
 
-    broker.partition().append_fetched(1, Vec::new(), true, 10, 0, 0).unwrap();
+    broker.partition().append_fetched(1, Default::default(), true, 10, 0, 0).unwrap();
     let in_sync = ClusterView { image: Arc::new(orders(1)), is_confirmed: true };
     assert!(broker.replicas.drop_copies(0, &in_sync).await.is_empty());
     assert_eq!(broker.replicas.drop_copies(0, &view).await.len(), 1);

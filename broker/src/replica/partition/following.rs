@@ -57,7 +57,7 @@ impl Partition {
     pub fn append_fetched(
         self: &Arc<Self>,
         leader_epoch: i32,
-        record_set: Vec<Bytes>,
+        batches: Bytes,
         is_purge_reported: bool,
         leader_high_watermark: i64,
         leader_log_start_offset: i64,
@@ -89,18 +89,18 @@ impl Partition {
         if is_deleted {
             follow_offsets(log)?;
         }
-        for chunk in record_set.into_iter().filter(|it| !it.is_empty()) {
+        if !batches.is_empty() {
             // Do not append on a full disk: the space freed from the reserve is only for deletions.
             if !self.disks.is_writable(log.directory()) {
                 follow_offsets(log)?;
                 return Err(unwritable());
             }
-            self.traffic.replication_bytes_in.add(chunk.len() as u64);
+            self.traffic.replication_bytes_in.add(batches.len() as u64);
             let appended = self.disks.wait(|| {
                 if !is_purge_reported {
-                    log.assume_purged(&chunk)?;
+                    log.assume_purged(&batches)?;
                 }
-                log.append_as_follower(chunk, now_ms)
+                log.append_as_follower(batches, now_ms)
             });
             if let Err(error) = appended {
                 let error = append_failed(&self.disks, log, error);
