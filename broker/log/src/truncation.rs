@@ -82,12 +82,13 @@ impl Log {
         // The flag stays set if a step below fails. The log has a segment at every step, so the
         // call can be retried.
         self.has_failed = true;
-        // The leader may turn out to be corrupt where this log is intact.
-        let bridges =
+        // Keep the old segments until their offsets are replicated again: the leader's copy may be corrupt.
+        let keeps_until_fetched =
             reason == Reason::MissedPurge && self.home.spare_bytes() / 2 >= self.size_bytes();
         loop {
-            let copy = self.remove_segment_files(0, &removal, bridges || reason.keeps_copy())?;
-            self.copies_until_fetched.extend(copy.filter(|_| bridges));
+            let copy =
+                self.remove_segment_files(0, &removal, keeps_until_fetched || reason.keeps_copy())?;
+            self.copies_until_fetched.extend(copy.filter(|_| keeps_until_fetched));
             if self.segments.len() == 1 {
                 break;
             }

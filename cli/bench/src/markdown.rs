@@ -1,6 +1,6 @@
 //! Renders a report as Markdown, for `docs/benchmarks/` and the terminal.
 //!
-//! The alternate format, `{:#}`, is for result pages. It omits the targets and the verdict on them.
+//! The alternate format, `{:#}`, is for the file of `--out`. It omits the performance targets and whether they were met.
 
 use std::fmt::{self, Write};
 

@@ -197,7 +197,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Measures workloads that need the same number of brokers.
+    /// Runs replay scenarios on one new cluster per system. All of `kinds` must need the same number of brokers.
     async fn replays(&mut self, kinds: &[Replay]) -> Result<()> {
         let Some(brokers) = kinds.first().map(|it| it.brokers()) else { return Ok(()) };
         let alternates = self.subjects.len() > 1;

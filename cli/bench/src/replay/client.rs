@@ -62,14 +62,14 @@ pub(super) struct Limit {
 }
 
 /// The partitions that one connection writes and reads.
-pub(super) struct Share {
+pub(super) struct Assignment {
     leader: String,
     topic: Str,
     /// The index and the log end offset of each.
     partitions: Vec<(i32, i64)>,
 }
 
-impl Share {
+impl Assignment {
     pub(super) fn new(leader: &str, topic: &str, partitions: &[i32]) -> Self {
         let partitions = partitions.iter().map(|it| (*it, 0)).collect();
         Self { leader: leader.into(), topic: topic.into(), partitions }

@@ -1,4 +1,4 @@
-//! Divides this process's cores between the servers and the client.
+//! Sets CPU affinity, so that the servers and the benchmark client run on separate cores.
 
 use anyhow::{Context, Result};
 use rustix::io::Errno;

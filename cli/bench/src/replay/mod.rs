@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use tokio::task::JoinSet;
 
-use self::client::{Batch, Limit, Share};
+use self::client::{Assignment, Batch, Limit};
 use self::cores::Cores;
 use self::topic::Topic;
 use crate::cluster::Cluster;
@@ -32,9 +32,9 @@ one uncompressed batch, acks=all and no producer ID. The client checks the offse
 the stored CRC of every batch, and the contents of the first batch of each partition in a response.
 - The harness frees used page cache as the writes proceed, so that they do not wait for a hypervisor to provide pages.";
 
-/// How often a catch-up read goes through its backlog.
+/// How many times `replay-catch-up` reads the whole topic.
 const READ_PASSES: u64 = 4;
-/// A resumed controller may fence a broker and take it back, which needs a heartbeat or two.
+/// A resumed controller may fence a broker and unfence it, which needs a heartbeat or two.
 const RESUME_TIME: Duration = Duration::from_secs(5);
 
 /// Starts and pins a cluster, and warms it up. Returns the settings that were chosen for it.
@@ -125,41 +125,42 @@ async fn run(
         Replay::Requests | Replay::Replication => (100, 1, sizes.requests_s / 2),
     };
     let batch = Batch::new(value_bytes, batch_records)?;
-    let (topic, shares) = Topic::create(&cluster.bootstrap()?, replicas).await?;
-    let bytes = sizes.throughput_records * 1024 / shares.len() as u64;
+    let (topic, assignments) = Topic::create(&cluster.bootstrap()?, replicas).await?;
+    let bytes = sizes.throughput_records * 1024 / assignments.len() as u64;
     let mut writers = Vec::new();
-    for share in shares {
+    for assignment in assignments {
         let (mut pages, batch) = (SparePages::new(bytes / BYTES_PER_SENT_BYTE)?, batch.clone());
         let limit = Limit { bytes, time: Duration::from_secs(seconds) };
         let release = move |sent| pages.release(sent * replicas as u64 / BYTES_PER_SENT_BYTE);
-        writers.push(move || share.produce(&batch, limit, release));
+        writers.push(move || assignment.produce(&batch, limit, release));
     }
-    let (mut shares, mut usage) = metered(cluster, writers).await?;
+    let (mut assignments, mut usage) = metered(cluster, writers).await?;
     let mut passes = 1;
     if kind == Replay::CatchUp {
-        let reader = |share: Share| {
+        let reader = |assignment: Assignment| {
             let batch = batch.clone();
-            move || (0..READ_PASSES).try_for_each(|_| share.fetch(&batch)).map(|()| share)
+            move || (0..READ_PASSES).try_for_each(|_| assignment.fetch(&batch)).map(|()| assignment)
         };
-        (shares, usage) = metered(cluster, shares.into_iter().map(reader).collect()).await?;
+        (assignments, usage) =
+            metered(cluster, assignments.into_iter().map(reader).collect()).await?;
         passes = READ_PASSES;
     }
     topic.delete().await?;
-    let records = (shares.iter().map(Share::records).sum::<u64>() * passes) as f64;
+    let records = (assignments.iter().map(Assignment::records).sum::<u64>() * passes) as f64;
     Ok(Outcome { records, bytes: records * value_bytes as f64, usage })
 }
 
 /// Runs the clients at once, on the client's cores.
 async fn metered(
     cluster: &mut dyn Cluster,
-    clients: Vec<impl FnOnce() -> Result<Share> + Send + 'static>,
-) -> Result<(Vec<Share>, Usage)> {
+    clients: Vec<impl FnOnce() -> Result<Assignment> + Send + 'static>,
+) -> Result<(Vec<Assignment>, Usage)> {
     let (cores, meter) = (Cores::divide()?, Meter::start(cluster.servers()?)?);
     let mut running = JoinSet::new();
     for client in clients {
         running.spawn_blocking(move || cores.as_client(client));
     }
-    let shares = running.join_all().await.into_iter().collect::<Result<_>>()?;
+    let assignments = running.join_all().await.into_iter().collect::<Result<_>>()?;
     let usage = meter.read()?;
-    Ok((shares, Usage { servers_s: usage.servers_s.max(tick_s()), ..usage }))
+    Ok((assignments, Usage { servers_s: usage.servers_s.max(tick_s()), ..usage }))
 }

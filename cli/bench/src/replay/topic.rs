@@ -7,7 +7,7 @@ use client::{Bootstrap, Client, NewTopic};
 use kafka::messages::ListOffsetsRequest;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 
-use super::client::Share;
+use super::client::Assignment;
 
 const PARTITIONS: i32 = 12;
 const CONNECTIONS_PER_BROKER: usize = 4;
@@ -23,7 +23,10 @@ pub(super) struct Topic {
 
 impl Topic {
     /// Also returns the partitions of each connection.
-    pub(super) async fn create(bootstrap: &Bootstrap, replicas: i16) -> Result<(Self, Vec<Share>)> {
+    pub(super) async fn create(
+        bootstrap: &Bootstrap,
+        replicas: i16,
+    ) -> Result<(Self, Vec<Assignment>)> {
         let (mut client, name) = (Client::connect(bootstrap).await?, crate::load::name());
         let new = NewTopic {
             name: name.clone(),
@@ -32,8 +35,8 @@ impl Topic {
             configs: vec![("file.delete.delay.ms".into(), "0".into())],
         };
         client.create_topic(&new, true).await?;
-        let shares = retry(|| shares(bootstrap, &name)).await?;
-        Ok((Self { client, name }, shares))
+        let assignments = retry(|| assignments(bootstrap, &name)).await?;
+        Ok((Self { client, name }, assignments))
     }
 
     pub(super) async fn delete(mut self) -> Result<()> {
@@ -52,12 +55,12 @@ pub(super) async fn wait_for_brokers(bootstrap: &Bootstrap, count: i32) -> Resul
     .await
 }
 
-async fn shares(bootstrap: &Bootstrap, name: &str) -> Result<Vec<Share>> {
+async fn assignments(bootstrap: &Bootstrap, name: &str) -> Result<Vec<Assignment>> {
     let mut client = Client::connect(bootstrap).await?;
     let metadata = client.metadata(Some(&[name.to_owned()])).await?;
     let all = metadata.topics.iter().flat_map(|it| &it.partitions);
     let in_sync = all.filter(|it| it.isr_nodes.len() == it.replica_nodes.len());
-    let (mut shares, mut ready) = (Vec::new(), 0);
+    let (mut assignments, mut ready) = (Vec::new(), 0);
     for broker in &metadata.brokers {
         let led = in_sync.clone().filter(|it| it.leader_id == broker.node_id);
         let led = Vec::from_iter(led.map(|it| it.partition_index));
@@ -76,10 +79,10 @@ async fn shares(bootstrap: &Bootstrap, name: &str) -> Result<Vec<Share>> {
             topics.iter().flat_map(|it| &it.partitions).filter(|it| it.error_code == 0).count();
         let address = format!("{}:{}", broker.host, broker.port);
         let parts = led.chunks(led.len().div_ceil(CONNECTIONS_PER_BROKER).max(1));
-        shares.extend(parts.map(|it| Share::new(&address, name, it)));
+        assignments.extend(parts.map(|it| Assignment::new(&address, name, it)));
     }
     ensure!(ready == PARTITIONS as usize, "{ready} of {PARTITIONS} partitions are ready");
-    Ok(shares)
+    Ok(assignments)
 }
 
 async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
