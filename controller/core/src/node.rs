@@ -226,9 +226,9 @@ impl Node {
                 Err(foreign) => Err(foreign.into()),
             },
             served = server::serve(listener, tls, routes, stopping) => served.context("serve gRPC"),
-            () = multiplexer.publish_leadership() => Err(anyhow!("the metadata store has stopped")),
-            never = multiplexer.publish_prepared() => never,
-            never = multiplexer.follow(&peers, &publication) => never,
+            () = multiplexer.run(&peers, &publication) => {
+                Err(anyhow!("the metadata store has stopped"))
+            }
             never = monitor.maintain() => never,
             never = monitor.follow_leader(&peers, &ports) => never,
             never = monitor.report_to_voters(&peers) => never,

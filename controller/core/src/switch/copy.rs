@@ -21,7 +21,7 @@ use metadata::{
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Streaming;
 use tracing::{debug, warn};
 
@@ -466,6 +466,8 @@ impl Copy {
 pub(super) struct Copying {
     epoch: Option<ControllerEpoch>,
     task: JoinSet<()>,
+    /// The end of the backoff after the task has failed.
+    restart_at: Option<Instant>,
 }
 
 impl Copying {
@@ -477,19 +479,21 @@ impl Copying {
         if self.epoch != epoch {
             self.task.abort_all();
             self.task = JoinSet::new();
-            self.epoch = epoch;
+            (self.epoch, self.restart_at) = (epoch, None);
         }
-        if let Some(epoch) = epoch.filter(|_| self.task.is_empty()) {
+        if let Some(epoch) = epoch.filter(|_| self.task.is_empty() && self.restart_at.is_none()) {
             self.task.spawn(copy(epoch).run());
         }
     }
 
-    /// Returns, after a backoff, if the task ends before it is stopped.
+    /// Returns, after a backoff, if the task ends before it is stopped. Cancel-safe.
     pub(super) async fn failed(&mut self) {
-        if self.task.join_next().await.is_none() {
-            pending::<()>().await;
+        if self.task.join_next().await.is_some() {
+            self.restart_at = Some(Instant::now() + RESTART_BACKOFF);
         }
-        sleep(RESTART_BACKOFF).await;
+        let Some(restart_at) = self.restart_at else { return pending().await };
+        sleep_until(restart_at).await;
+        self.restart_at = None;
     }
 
     /// Waits for the task to finish after the target has started serving.

@@ -1,0 +1,430 @@
+//! Opens and closes stores as the metadata moves, publishes their leadership and leases, and runs
+//! the copy task while this controller leads the target of a switch.
+//!
+//! At most one step of I/O runs at a time. It changes no state itself: its completion is an event.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture};
+use metadata::switch::{Hint, Seen};
+use metadata::target::{check_origin, is_empty};
+use metadata::{BrokerId, Leadership, ModeRecord, Store};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::info;
+
+use super::search::find_newer_hint;
+use super::step::{Current, Step};
+use super::{Inner, Opened, StoreMultiplexer};
+use crate::peers::Peers;
+use crate::quorum::StoreError;
+use crate::switch::Stores;
+use crate::switch::copy::{Copy, Copying};
+use crate::switch::progress::Prepared;
+use crate::watch::Publication;
+
+/// The backoff before retrying a failed step.
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// How often the peers are asked which store holds the metadata, while no controller is active.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often they are asked otherwise. Even the leader of a store asks: an ensemble that the cluster
+/// no longer uses elects whichever controller returns to it.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+enum Event {
+    Home(Change),
+    TargetChanged,
+    /// A metadata recovery has chosen other stores.
+    MoveRequested,
+    /// The peers were asked. Contains a newer hint if one of them had it.
+    PeersAnswered(Option<Hint>),
+    StepEnded(Result<Completed, StoreError>),
+    RetryDue,
+    CopyFailed,
+}
+
+/// What has happened in an open store.
+enum Change {
+    LeadershipOrLeases,
+    Mode,
+    Stopped,
+}
+
+/// The result of a step's I/O.
+enum Completed {
+    CopyFinished(Hint),
+    Persisted(Hint),
+    CopyStopped,
+    TargetClosed,
+    HomeOpened(Arc<Opened>),
+    TargetChecked(Store, u32),
+    TargetOpened(Arc<Opened>),
+}
+
+/// The step in progress.
+struct Running<'a> {
+    io: BoxFuture<'a, Result<Completed, StoreError>>,
+    /// Whether the step only reads, and so may be cancelled.
+    is_read_only: bool,
+}
+
+/// An open store and the subscriptions to it.
+struct Watched {
+    opened: Arc<Opened>,
+    leadership: watch::Receiver<Leadership>,
+    lease_holders: Option<watch::Receiver<BTreeSet<BrokerId>>>,
+    mode: watch::Receiver<Option<Arc<ModeRecord>>>,
+    has_stopped: bool,
+}
+
+impl Watched {
+    fn new(opened: Arc<Opened>) -> Self {
+        let quorum = &opened.quorum;
+        let (leadership, lease_holders) = (quorum.store().leadership(), quorum.lease_holders());
+        Self { leadership, lease_holders, mode: quorum.mode(), has_stopped: false, opened }
+    }
+
+    fn lease_holders(&self) -> Option<BTreeSet<BrokerId>> {
+        self.lease_holders.as_ref().map(|it| it.borrow().clone())
+    }
+
+    fn mode(&mut self) -> Option<Arc<ModeRecord>> {
+        self.mode.borrow_and_update().clone()
+    }
+
+    async fn changed(&mut self) -> Change {
+        let leases = OptionFuture::from(self.lease_holders.as_mut().map(|it| it.changed()));
+        tokio::select! {
+            biased;
+            changed = self.leadership.changed(), if !self.has_stopped => {
+                self.has_stopped = changed.is_err();
+                if self.has_stopped { Change::Stopped } else { Change::LeadershipOrLeases }
+            }
+            Ok(()) = self.mode.changed() => Change::Mode,
+            Some(Ok(())) = leases => Change::LeadershipOrLeases,
+            else => pending().await,
+        }
+    }
+}
+
+pub(super) struct EventLoop<'a> {
+    shared: &'a Inner,
+    peers: &'a Peers,
+    publication: &'a Arc<Publication>,
+    home: Watched,
+    target: Option<Watched>,
+    copying: Copying,
+    requested_hint: watch::Receiver<Option<Hint>>,
+    /// The last newer hint of a peer. It is kept in case writing it to disk fails.
+    peer_hint: Option<Hint>,
+    /// The hint on disk, or `None` after a failed write.
+    persisted: Option<Hint>,
+    /// The hint that the current sequence of steps leads to.
+    goal: Option<Hint>,
+    /// Whether an event since the choice of `goal` may call for another one.
+    is_goal_outdated: bool,
+    running: Option<Running<'a>>,
+    retry_at: Option<Instant>,
+    /// Outlives each event. Otherwise frequent events in an obsolete store would keep restarting it.
+    search: BoxFuture<'a, Option<Hint>>,
+}
+
+impl<'a> EventLoop<'a> {
+    pub(super) fn new(
+        multiplexer: &'a StoreMultiplexer,
+        peers: &'a Peers,
+        publication: &'a Arc<Publication>,
+    ) -> Self {
+        Self {
+            shared: &multiplexer.0,
+            peers,
+            publication,
+            home: Watched::new(multiplexer.home()),
+            target: None,
+            copying: Copying::default(),
+            requested_hint: multiplexer.0.requested_hint.subscribe(),
+            peer_hint: None,
+            persisted: Some(multiplexer.hint()),
+            goal: None,
+            is_goal_outdated: false,
+            running: None,
+            retry_at: None,
+            search: pending().boxed(),
+        }
+    }
+
+    /// Returns if the serving store stops unexpectedly.
+    pub(super) async fn run(mut self) {
+        self.schedule_search(Duration::ZERO);
+        loop {
+            self.publish();
+            if self.shared.stores.is_some() {
+                self.advance();
+            }
+            match self.next_event().await {
+                Event::Home(Change::Stopped)
+                    if !self.home.opened.closing.load(Ordering::Relaxed) =>
+                {
+                    return;
+                }
+                Event::Home(Change::Mode) => self.is_goal_outdated = true,
+                Event::Home(_) | Event::TargetChanged | Event::CopyFailed => {}
+                Event::MoveRequested => (self.is_goal_outdated, self.retry_at) = (true, None),
+                Event::PeersAnswered(Some(hint)) => {
+                    (self.peer_hint, self.is_goal_outdated, self.retry_at) =
+                        (Some(hint), true, None);
+                    // A hint that cannot be applied would be found again immediately.
+                    self.schedule_search(RETRY_BACKOFF);
+                }
+                Event::PeersAnswered(None) => {
+                    self.shared.state.send_modify(|it| it.peers_queried = true);
+                    self.schedule_search(Duration::ZERO);
+                }
+                Event::StepEnded(Ok(completed)) => self.complete(completed),
+                Event::StepEnded(Err(reason)) => {
+                    self.shared.progress.report_problem(reason.to_string());
+                    self.goal = None;
+                    self.retry_at =
+                        (!self.is_goal_outdated).then(|| Instant::now() + RETRY_BACKOFF);
+                }
+                Event::RetryDue => self.retry_at = None,
+            }
+        }
+    }
+
+    async fn next_event(&mut self) -> Event {
+        let event = tokio::select! {
+            biased;
+            change = self.home.changed() => Event::Home(change),
+            Some(_) = OptionFuture::from(self.target.as_mut().map(Watched::changed)) => {
+                Event::TargetChanged
+            }
+            Some(result) = OptionFuture::from(self.running.as_mut().map(|it| &mut it.io)) => {
+                Event::StepEnded(result)
+            }
+            Ok(()) = self.requested_hint.changed() => Event::MoveRequested,
+            hint = &mut self.search => Event::PeersAnswered(hint),
+            Some(()) = OptionFuture::from(self.retry_at.map(sleep_until)) => Event::RetryDue,
+            () = self.copying.failed() => Event::CopyFailed,
+        };
+        self.running.take_if(|_| matches!(event, Event::StepEnded(_)));
+        event
+    }
+
+    fn stores(&self) -> &'a Arc<dyn Stores> {
+        self.shared.stores.as_ref().expect("a multiplexer with a fixed store takes no steps")
+    }
+
+    fn publish(&self) {
+        let shared = self.shared;
+        let mut leadership = *self.home.leadership.borrow();
+        // A store that a recovery abandoned may come back, and its leader does not know that.
+        let is_abandoned = self.home.opened.generation < shared.state.borrow().hint.lost_before;
+        leadership.leader.take_if(|_| is_abandoned || self.home.has_stopped);
+        // Publish the brokers first, because a newly elected controller acts on them.
+        send_if_changed(&shared.lease_holders, self.home.lease_holders());
+        send_if_changed(&shared.leadership, leadership);
+        shared.progress.set_prepared(match &self.target {
+            None => Prepared::Unknown,
+            Some(target) => target.lease_holders().map_or(Prepared::All, Prepared::Only),
+        });
+    }
+
+    /// Starts the next step, if one is due.
+    fn advance(&mut self) {
+        // An unreachable target must not delay an abort or a recovery.
+        self.running.take_if(|it| it.is_read_only && self.is_goal_outdated);
+        if self.running.is_some() || self.retry_at.is_some() {
+            return;
+        }
+        if let Some(goal) = self.goal.take() {
+            match self.next_step(&goal) {
+                Some(Step::PrepareTarget(_)) if self.is_goal_outdated => {}
+                Some(step) => return self.start(step, goal),
+                None => {}
+            }
+            // The stores have changed, so the last reported problem is obsolete.
+            self.shared.progress.report().problem.clear();
+        }
+        let goal = self.choose_goal();
+        match self.next_step(&goal) {
+            Some(step) => self.start(step, goal),
+            None => self.lead_copy(goal.lost_before),
+        }
+    }
+
+    /// Combines what the open stores, the peers and a recovery say about the metadata's location.
+    fn choose_goal(&mut self) -> Hint {
+        self.is_goal_outdated = false;
+        let (home, target) = (self.home.mode(), self.target.as_mut().and_then(Watched::mode));
+        let requested = self.requested_hint.borrow_and_update().clone();
+        let seen = [
+            home.as_deref().map(Seen::Home),
+            target.as_deref().map(Seen::Target),
+            self.peer_hint.as_ref().map(Seen::Peer),
+            requested.as_ref().map(Seen::Peer),
+        ];
+        let known = self.shared.state.borrow().hint.clone();
+        seen.into_iter().flatten().fold(known, |hint, seen| hint.learn(seen))
+    }
+
+    fn next_step(&self, goal: &Hint) -> Option<Step> {
+        let (home, target) = (self.home.opened.id(), self.target.as_ref().map(|it| it.opened.id()));
+        Current { persisted: self.persisted.as_ref(), home, target }.next_step(goal)
+    }
+
+    fn start(&mut self, step: Step, goal: Hint) {
+        let (stores, home) = (self.stores(), self.home.opened.clone());
+        self.goal = Some(goal.clone());
+        match step {
+            Step::PromoteTarget => {
+                let mut copying = take(&mut self.copying);
+                self.perform(async move {
+                    copying.finish().await;
+                    Ok(Completed::CopyFinished(goal))
+                });
+            }
+            Step::Persist => {
+                self.persisted = None;
+                self.perform(async move {
+                    stores.remember(&goal).await?;
+                    Ok(Completed::Persisted(goal))
+                });
+            }
+            Step::CloseTarget => {
+                let mut copying = take(&mut self.copying);
+                self.perform(async move {
+                    copying.stop().await;
+                    Ok(Completed::CopyStopped)
+                });
+            }
+            Step::ReplaceHome => self.perform(async move {
+                log_move(&goal);
+                // Close the old store first: its session must end before a new one begins.
+                home.close().await;
+                let quorum = stores.open(&goal.home_to_open(), goal.generation).await?;
+                Ok(Completed::HomeOpened(Opened::new(goal.home, goal.generation, quorum)))
+            }),
+            Step::PrepareTarget(target) => {
+                let io = async move {
+                    check_target(&**stores, &home, &target).await?;
+                    Ok(Completed::TargetChecked(target, goal.generation + 1))
+                };
+                self.running = Some(Running { io: io.boxed(), is_read_only: true });
+            }
+        }
+    }
+
+    fn perform(&mut self, io: impl Future<Output = Result<Completed, StoreError>> + Send + 'a) {
+        self.running = Some(Running { io: io.boxed(), is_read_only: false });
+    }
+
+    fn complete(&mut self, completed: Completed) {
+        let (stores, mut hint) = (self.stores(), self.shared.state.borrow().hint.clone());
+        match completed {
+            Completed::CopyFinished(goal) => {
+                log_move(&goal);
+                let target = self.target.take().expect("only an open target is promoted");
+                let old = std::mem::replace(&mut self.home, target).opened;
+                let (stores, generation) = (stores.clone(), goal.generation);
+                tokio::spawn(async move {
+                    old.close().await;
+                    stores.remove_credentials(&old.store, generation).await;
+                });
+                (hint, self.is_goal_outdated) = (goal, true);
+            }
+            Completed::Persisted(goal) => (self.persisted, hint) = (Some(goal.clone()), goal),
+            Completed::CopyStopped => {
+                let target = self.target.take().expect("only an open target is closed").opened;
+                info!("Closing {}, which is no longer needed", describe(&target.store));
+                self.perform(async move {
+                    target.close().await;
+                    Ok(Completed::TargetClosed)
+                });
+            }
+            Completed::TargetClosed => {}
+            Completed::HomeOpened(home) => self.home = Watched::new(home),
+            Completed::TargetChecked(store, generation) => self.perform(async move {
+                info!("Preparing {} for generation {generation}", describe(&store));
+                let quorum = stores.open(&store, generation).await?;
+                Ok(Completed::TargetOpened(Opened::new(store, generation, quorum)))
+            }),
+            Completed::TargetOpened(target) => self.target = Some(Watched::new(target)),
+        }
+        self.shared.state.send_modify(|state| {
+            state.hint = hint;
+            state.home = self.home.opened.clone();
+            state.target = self.target.as_ref().map(|it| it.opened.clone());
+        });
+    }
+
+    /// Runs the copy task if this controller leads the target, and stops it otherwise.
+    fn lead_copy(&mut self, lost_before: u32) {
+        let Some(target) = &self.target else { return };
+        let Leadership { epoch, leader } = *target.leadership.borrow();
+        self.copying.lead((leader == Some(self.shared.me)).then_some(epoch), |epoch| Copy {
+            target: target.opened.clone(),
+            epoch,
+            source: self.home.opened.clone(),
+            lost_before,
+            active: self.shared.leadership.subscribe(),
+            peers: self.peers.clone(),
+            publication: self.publication.clone(),
+            progress: self.shared.progress.clone(),
+        });
+    }
+
+    /// Asks the peers after `backoff` and, except at startup, the regular interval.
+    fn schedule_search(&mut self, backoff: Duration) {
+        let Self { shared, peers, publication, .. } = *self;
+        let Some(stores) = &shared.stores else { return };
+        self.search = Box::pin(async move {
+            sleep(backoff).await;
+            if shared.state.borrow().peers_queried {
+                let other = shared.leadership.borrow().leader.is_some_and(|it| it != shared.me);
+                let has_active = other || publication.current().is_some();
+                sleep(if has_active { RECHECK_INTERVAL } else { SEARCH_INTERVAL }).await;
+            }
+            let known = shared.state.borrow().hint.clone();
+            find_newer_hint(shared.me, peers, stores.controllers(), known).await
+        });
+    }
+}
+
+/// Checks that a target store belongs to no other cluster. It may have changed since the switch was
+/// planned, and opening it makes this controller a candidate in its leader election.
+async fn check_target(
+    stores: &dyn Stores,
+    home: &Opened,
+    target: &Store,
+) -> Result<(), StoreError> {
+    let found = stores.inspect(target).await?.image;
+    if !is_empty(&found) {
+        let (_, source) = home.quorum.read().await?;
+        check_origin(&source, &found)?;
+    }
+    Ok(())
+}
+
+fn log_move(hint: &Hint) {
+    info!("The metadata is in {} now, generation {}", describe(&hint.home), hint.generation);
+}
+
+/// Describes a store for the log.
+fn describe(store: &Store) -> String {
+    match store {
+        Store::Raft { group, .. } if group.is_nil() => "the first raft quorum".into(),
+        Store::Raft { group, .. } => format!("raft quorum {group}"),
+        Store::ZooKeeper { connect } => format!("ZooKeeper {connect}"),
+    }
+}
+
+fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| std::mem::replace(known, value) != *known);
+}

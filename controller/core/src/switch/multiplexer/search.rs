@@ -1,0 +1,40 @@
+//! Asks the other controllers which store holds the metadata.
+
+use std::collections::BTreeSet;
+
+use metadata::switch::Hint;
+use metadata::{ControllerId, Store};
+use tokio::task::JoinSet;
+
+use crate::peers::Peers;
+use crate::switch::copy::fetch_hint;
+
+/// Returns the first answer with a newer generation than `known`, or with a newly lost store. Asks
+/// the `configured` endpoints and the voters of the known stores.
+pub(super) async fn find_newer_hint(
+    me: ControllerId,
+    peers: &Peers,
+    configured: Vec<String>,
+    known: Hint,
+) -> Option<Hint> {
+    let mut endpoints = BTreeSet::from_iter(configured);
+    for store in [Some(&known.home), known.target.as_ref()].into_iter().flatten() {
+        if let Store::Raft { voters, .. } = store {
+            let others = voters.iter().filter(|it| it.id != me);
+            endpoints.extend(others.map(|it| peers.address(it.id, &it.endpoint)));
+        }
+    }
+    let mut queries = JoinSet::new();
+    for endpoint in endpoints {
+        let peers = peers.clone();
+        queries.spawn(async move { fetch_hint(&peers, &endpoint).await });
+    }
+    while let Some(response) = queries.join_next().await {
+        if let Ok(Some((_, hint))) = response
+            && (hint.generation > known.generation || hint.lost_before > known.lost_before)
+        {
+            return Some(hint);
+        }
+    }
+    None
+}

@@ -1,0 +1,98 @@
+//! Orders the I/O that leads from the stores that are open to those that a hint names.
+
+use metadata::Store;
+use metadata::switch::Hint;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// The open target now holds the metadata. This precedes `Persist`, so that a slow or full disk
+    /// does not prolong the pause in metadata changes.
+    PromoteTarget,
+    /// Writes the hint to disk before its stores are opened, so that they are found after a crash.
+    Persist,
+    CloseTarget,
+    /// The metadata is in a store that this controller does not have open.
+    ReplaceHome,
+    /// Checks the target of a switch, and then opens it.
+    PrepareTarget(Store),
+}
+
+/// What a controller has on disk, and the stores that it has open, with their generations.
+#[derive(Clone, Copy)]
+pub(super) struct Current<'a> {
+    /// `None` after a failed write.
+    pub(super) persisted: Option<&'a Hint>,
+    pub(super) home: (&'a Store, u32),
+    pub(super) target: Option<(&'a Store, u32)>,
+}
+
+impl Current<'_> {
+    /// `None` if the disk and the open stores agree with `wanted`.
+    pub(super) fn next_step(self, wanted: &Hint) -> Option<Step> {
+        let home = (&wanted.home, wanted.generation);
+        let target = wanted.target.as_ref().map(|it| (it, wanted.generation + 1));
+        if self.target == Some(home) {
+            Some(Step::PromoteTarget)
+        } else if self.persisted != Some(wanted) {
+            Some(Step::Persist)
+        } else if self.target.is_some() && self.target != target {
+            Some(Step::CloseTarget)
+        } else if self.home != home {
+            Some(Step::ReplaceHome)
+        } else {
+            wanted.target.clone().filter(|_| self.target.is_none()).map(Step::PrepareTarget)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Step::*;
+    use super::*;
+
+    fn store(name: &str) -> Store {
+        Store::ZooKeeper { connect: name.into() }
+    }
+
+    fn hint(generation: u32, home: &str, target: Option<&str>) -> Hint {
+        Hint { generation, home: store(home), target: target.map(store), lost_before: 0 }
+    }
+
+    fn steps(from: &Hint, to: &Hint) -> Vec<Step> {
+        let mut now = Current {
+            persisted: Some(from),
+            home: (&from.home, from.generation),
+            target: from.target.as_ref().map(|it| (it, from.generation + 1)),
+        };
+        let perform = || {
+            now.next_step(to).inspect(|step| match step {
+                PromoteTarget => now.home = now.target.take().unwrap(),
+                Persist => now.persisted = Some(to),
+                CloseTarget => now.target = None,
+                ReplaceHome => now.home = (&to.home, to.generation),
+                PrepareTarget(_) => {
+                    now.target = to.target.as_ref().map(|it| (it, to.generation + 1))
+                }
+            })
+        };
+        std::iter::from_fn(perform).take(10).collect()
+    }
+
+    #[test]
+    fn only_a_promotion_precedes_the_write_to_disk() {
+        let (stable, switching) = (hint(1, "a", None), hint(1, "a", Some("b")));
+        assert_eq!(steps(&switching, &switching), []);
+        assert_eq!(steps(&stable, &switching), [Persist, PrepareTarget(store("b"))]);
+        assert_eq!(steps(&switching, &stable), [Persist, CloseTarget]);
+        assert_eq!(steps(&switching, &hint(2, "b", None)), [PromoteTarget, Persist]);
+        assert_eq!(steps(&stable, &Hint { lost_before: 2, ..stable.clone() }), [Persist]);
+    }
+
+    #[test]
+    fn a_store_is_reopened_for_a_later_generation() {
+        assert_eq!(
+            steps(&hint(1, "a", Some("b")), &hint(3, "a", Some("b"))),
+            [Persist, CloseTarget, ReplaceHome, PrepareTarget(store("b"))]
+        );
+    }
+}
