@@ -1,4 +1,4 @@
-//! What every client of an experiment shares: settings, topics, partitions of keys.
+//! Helpers for an experiment's Kafka clients: configuration, topic creation and offset lookup.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 /// How long one administrative request may take.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long to wait before the cluster is asked again.
+/// The backoff between retries of an admin, metadata or offset request.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Replicas of a topic that we create, if the cluster has as many brokers.
+/// The default replication factor of new topics, capped at the number of brokers.
 const REPLICATION_FACTOR: usize = 3;
 
 type Admin = AdminClient<DefaultClientContext>;
@@ -29,10 +29,11 @@ pub type Settings = Vec<(String, String)>;
 
 /// Settings under which a client notices a dead or paused broker soon.
 ///
-/// By default librdkafka waits 60 s for a paused broker and up to 10 s before reconnecting, so a gap would measure the
-/// client instead of the cluster. `session_timeout_ms` is the cluster's broker session timeout. Requests time out a
-/// second before it, because librdkafka checks timeouts only once a second; by the time the broker is fenced, the
-/// client is refreshing its metadata frequently.
+/// By default librdkafka waits 60 s for a paused broker and up to 10 s before reconnecting, so a
+/// gap would measure the client instead of the cluster. `session_timeout_ms` is the cluster's
+/// broker session timeout. Requests time out a second before it, because librdkafka checks timeouts
+/// only once a second; by the time the broker is fenced, the client is refreshing its metadata
+/// frequently.
 pub fn prompt_settings(session_timeout_ms: u32) -> Settings {
     [
         ("socket.timeout.ms", session_timeout_ms.saturating_sub(1000).max(1000)),
@@ -91,13 +92,12 @@ pub(crate) fn non_default(settings: &Settings) -> BTreeMap<String, String> {
 /// A topic that must exist before an experiment starts.
 #[derive(Debug, Clone)]
 pub struct Topic {
-    /// Its name.
     pub name: String,
-    /// Partitions to create it with.
+    /// The partition count, if the topic has to be created.
     pub partitions: i32,
-    /// Replicas to create it with; None for 3, or fewer on fewer brokers.
+    /// The replication factor of a new topic. `None` means 3, capped at the number of brokers.
     pub replication_factor: Option<i32>,
-    /// Topic configuration to create it with.
+    /// The topic configs, if the topic has to be created.
     pub config: Settings,
 }
 
@@ -122,7 +122,8 @@ pub async fn ensure_topics(bootstrap: &Bootstrap, topics: &[Topic]) -> anyhow::R
         .context("interrupted while waiting for partition leaders")?
 }
 
-/// Creates the missing topics. Returns false if Apache Kafka's controller has moved; a retry looks it up again.
+/// Creates the missing topics. Returns false if Apache Kafka's controller has moved; a retry looks
+/// it up again.
 async fn create_topics(
     admin: &Arc<Admin>,
     bootstrap: &Bootstrap,
@@ -238,7 +239,8 @@ pub(crate) fn log_starts(
         .with_context(|| format!("cannot fetch the start offsets of {topic}"))
 }
 
-/// Asks until the leader answers: a broker may not know yet that it leads a new topic.
+/// Fetches the start and end offsets. Retries, because a broker may not know yet that it leads a
+/// new partition.
 fn watermarks(
     consumer: &BaseConsumer,
     topic: &str,

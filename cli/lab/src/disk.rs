@@ -1,7 +1,7 @@
 //! Disk faults of a run: IO errors and delays, loss of unsynced data, and bit flips.
 //!
-//! The `disk-faults` library injects the first kind inside the server's process. The other two modify the files of a
-//! killed server.
+//! The `disk-faults` library injects the first kind inside the server's process. The other two
+//! modify the files of a killed server.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,9 +15,10 @@ use crate::experiment::Disk;
 
 /// The extended attribute in which the library records a file's synced length.
 const SYNCED: &str = "user.synced";
-/// The base offset and length fields of a batch, which the length does not include.
+/// The size of a batch's base offset and length fields. The batch length excludes both.
 const BATCH_PREFIX_BYTES: u64 = 12;
-/// The position from which corruption of a batch is detected. Offset, length and leader epoch come before it.
+/// The position from which corruption of a batch is detected. Offset, length and leader epoch come
+/// before it.
 const PROTECTED_FROM: u64 = 16;
 
 /// Sets or clears a disk's fault.
@@ -49,8 +50,8 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Truncates every file to its synced length, as a power failure would. Returns the bytes lost, or `None` if the file
-/// system has not recorded any synced length.
+/// Truncates every file to its synced length, as a power failure would. Returns the bytes lost, or
+/// `None` if the file system has not recorded any synced length.
 pub fn lose_unsynced(disk: &BadDisk) -> io::Result<Option<u64>> {
     let mut lost = None;
     for path in files(&disk.data)? {
@@ -85,7 +86,8 @@ fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Flips one bit in a partition's log and describes its position. `None` if the log is empty.
 ///
-/// Offsets and leader epochs of batches stay as they are: no checksum of Kafka's format covers them.
+/// Offsets and leader epochs of batches stay as they are: no checksum of Kafka's format covers
+/// them.
 pub(crate) fn flip_bit(
     disk: &BadDisk,
     partition: &str,

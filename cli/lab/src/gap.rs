@@ -1,9 +1,10 @@
 //! How long a fault kept clients waiting.
 //!
-//! The gap of a fault is, over all partitions, the longest time from the intended send time of the oldest record that
-//! was unacknowledged after the fault to the first acknowledgement. Intended send times come from a schedule, which
-//! avoids coordinated omission. A partition may acknowledge its in-flight records and stall only then. Such later
-//! stalls (`Silence`) count too, from the oldest pending record or the last acknowledgement, whichever is later.
+//! The gap of a fault is, over all partitions, the longest time from the intended send time of the
+//! oldest record that was unacknowledged after the fault to the first acknowledgement. Intended
+//! send times come from a schedule, which avoids coordinated omission. A partition may acknowledge
+//! its in-flight records and stall only then. Such later stalls (`Silence`) count too, from the
+//! oldest pending record or the last acknowledgement, whichever is later.
 //!
 //! Reads are measured alike: a record "acknowledged" then is one that the reader received.
 
@@ -11,16 +12,16 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// The gap of one phase; a phase begins with a mark (a fault) and ends with the next one.
+/// The longest stall in one phase of a run. A phase lasts from one `Gaps::mark` call to the next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PhaseGap {
-    /// The name given to the mark; `warm-up` for the time before the first.
+    /// The name passed to `Gaps::mark`, or `warm-up` for the first phase.
     pub name: String,
-    /// When it began, in milliseconds of the run.
+    /// When the phase began, in milliseconds since the start of the run.
     pub at_ms: u64,
-    /// The gap in milliseconds.
+    /// The duration of the phase's longest stall.
     pub gap_ms: u64,
-    /// The partition that waited longest, as the index it was reported under.
+    /// The index of the partition with the longest stall.
     pub partition: Option<usize>,
     /// False if some partition never got its first acknowledgement.
     pub recovered: bool,
@@ -29,23 +30,24 @@ pub struct PhaseGap {
     pub silences: Vec<Option<Silence>>,
 }
 
-/// A stall: an interval in which a partition acknowledged none of its pending records, in microseconds of the run.
+/// A stall: an interval in which a partition acknowledged none of its pending records, in
+/// microseconds of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Silence {
-    /// The last acknowledgement before it, or the moment at which the oldest record waiting was due.
+    /// The start of the stall: the previous acknowledgement, or the scheduled send time of the
+    /// oldest pending record.
     pub from_us: u64,
-    /// The acknowledgement that ended it.
+    /// The end of the stall: the next acknowledgement, or the end of the measurement.
     pub to_us: u64,
 }
 
 impl Silence {
-    /// How long it took.
     pub fn length_us(&self) -> u64 {
         self.to_us - self.from_us
     }
 }
 
-/// Measures the gaps of a run. All times are microseconds of one monotonic clock.
+/// Measures how long each partition stalls. All times are microseconds on one monotonic clock.
 #[derive(Debug)]
 pub struct Gaps {
     phases: Vec<Phase>,
@@ -68,11 +70,12 @@ struct Partition {
     /// The intended send time of the oldest record that failed since the last acknowledgement.
     given_up_us: Option<u64>,
     last_acknowledged_us: u64,
-    /// Every phase from this one on still waits for its first acknowledgement.
+    /// The index of the first phase that still awaits an acknowledgement from this partition.
     answered_phases: usize,
-    /// Stalls are attributed to a fault until a record that was due at this time is acknowledged.
+    /// Stalls count as a fault's outage until a record scheduled at or after this time is
+    /// acknowledged.
     outage_until_us: Option<u64>,
-    /// The longest of those stalls.
+    /// The longest stall attributed to a fault.
     outage: Option<Silence>,
 }
 
@@ -93,7 +96,7 @@ impl Partition {
 }
 
 impl Gaps {
-    /// Nothing measured yet, for partitions `0..partitions`.
+    /// Starts measuring partitions `0..partitions`, in the `warm-up` phase.
     pub fn new(partitions: usize) -> Gaps {
         let mut gaps = Gaps { phases: Vec::new(), partitions: Vec::new() };
         gaps.partitions.resize_with(partitions, Partition::default);
@@ -101,12 +104,12 @@ impl Gaps {
         gaps
     }
 
-    /// A record waits from its intended send time on.
+    /// Registers a pending record. Its waiting time counts from its intended send time.
     pub fn sent(&mut self, partition: usize, intended_us: u64) {
         *self.partitions[partition].outstanding.entry(intended_us).or_default() += 1;
     }
 
-    /// A record was acknowledged.
+    /// Records an acknowledgement, which ends the partition's current stall.
     pub fn acknowledged(&mut self, partition: usize, intended_us: u64, now_us: u64) {
         let state = &mut self.partitions[partition];
         let oldest_us = state.oldest_us().unwrap_or(intended_us);
@@ -127,7 +130,7 @@ impl Gaps {
         }
     }
 
-    /// Records a failed delivery. Its waiting time still counts towards the partition's gap.
+    /// Records a failed delivery. Its waiting time still counts towards the partition's stall.
     pub fn gave_up(&mut self, partition: usize, intended_us: u64) {
         let state = &mut self.partitions[partition];
         state.remove(intended_us);
@@ -135,7 +138,7 @@ impl Gaps {
         state.given_up_us = Some(since_us);
     }
 
-    /// Removes a pending record without counting it towards the partition's gap.
+    /// Removes a pending record without counting its waiting time as a stall.
     pub fn withdrawn(&mut self, partition: usize, intended_us: u64) {
         self.partitions[partition].remove(intended_us);
     }
@@ -145,7 +148,7 @@ impl Gaps {
         self.partitions.iter_mut().for_each(|it| it.outstanding.clear());
     }
 
-    /// A new phase begins, with a fault for example.
+    /// Starts a new measurement phase, for example when a fault is injected.
     pub fn mark(&mut self, name: &str, now_us: u64) {
         self.charge_waiting(now_us, false);
         self.phases.push(Phase {
@@ -166,7 +169,7 @@ impl Gaps {
         self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(now_us));
     }
 
-    /// The outage of each partition. Unlike its longest gap, this is never an unrelated later stall.
+    /// Each partition's fault-induced stall. Unrelated later stalls are excluded, even if longer.
     pub(crate) fn outages(&self, now_us: u64) -> Vec<Option<Silence>> {
         let outage = |state: &Partition| {
             let mut outage = state.outage;
@@ -194,7 +197,7 @@ impl Gaps {
             .collect()
     }
 
-    /// The gap of the current phase so far, in milliseconds, including an ongoing stall.
+    /// The longest stall of the current phase so far, including an ongoing one.
     pub fn current_ms(&self, now_us: u64) -> u64 {
         let known = self.phases.last().map_or(0, Phase::gap_us);
         known.div_ceil(1000).max(self.waiting_ms(now_us))
@@ -209,7 +212,7 @@ impl Gaps {
         waiting.max().unwrap_or(0).div_ceil(1000)
     }
 
-    /// How long the oldest record that waits has been due, in milliseconds.
+    /// The time since the oldest unacknowledged record was scheduled, in milliseconds.
     pub fn backlog_ms(&self, now_us: u64) -> u64 {
         let oldest_us = self.partitions.iter().filter_map(Partition::oldest_us).min();
         oldest_us.map_or(0, |oldest_us| now_us.saturating_sub(oldest_us).div_ceil(1000))
@@ -302,14 +305,15 @@ mod tests {
 
     #[test]
     fn a_gap_runs_from_the_oldest_unacknowledged_record_to_the_first_acknowledgement() {
-        // The record of 300 is not acknowledged at 302 but at 500.
+        // The record sent at 300 ms is acknowledged at 500 ms instead of 302 ms.
         let found = gaps_ms(run(301..500, 301), 1000);
         assert_eq!(found, [("warm-up".into(), 2, true), ("kill".into(), 200, true)]);
     }
 
     #[test]
     fn a_stall_after_a_trailing_acknowledgement_counts() {
-        // The fault is marked at 301, but the record of 300 still gets through at 302.
+        // The fault starts at 301 ms, but the record sent at 300 ms is still acknowledged at 302
+        // ms.
         let found = gaps_ms(run(305..600, 301), 1000);
         assert_eq!(found[1], ("kill".into(), 290, true));
     }

@@ -8,9 +8,9 @@
 //!    └──> history ──> checker ──> verdict: lost, duplicated, reordered, phantom, ... ──> report
 //! ```
 //!
-//! Read `experiment` (the file format), `run` (the cluster lifecycle and one repeat), the crate `history` (the
-//! checker), `gap`, then `load` (the workload that records a history). The shop demo also uses `client`, `publisher`
-//! and `final_read`.
+//! Read `experiment` (the file format), `run` (the cluster lifecycle and one repeat), the crate
+//! `history` (the checker), `gap`, then `load` (the workload that records a history). The shop demo
+//! also uses `client`, `publisher` and `final_read`.
 
 pub mod client;
 pub mod final_read;

@@ -1,7 +1,7 @@
-//! An idempotent producer that follows a schedule and measures what faults cost it.
+//! A producer that sends on a schedule and measures the write stalls that faults cause.
 //!
-//! The caller says when each record was due; the publisher counts from then on. Deliveries
-//! come back through a callback on librdkafka's thread, each with the ticket of its record.
+//! Latency counts from the scheduled send time that the caller provides. Delivery reports arrive
+//! through a callback on librdkafka's thread, each with the `Ticket` of its record.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -31,23 +31,23 @@ pub struct RunClock {
 }
 
 impl RunClock {
-    /// A run starts now.
+    /// Starts the clock at zero.
     pub fn start() -> RunClock {
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         RunClock { start: Instant::now(), start_unix_us: unix.as_micros() as u64 }
     }
 
-    /// Microseconds of the run so far.
+    /// Microseconds since the start of the run.
     pub fn now_us(&self) -> u64 {
         self.start.elapsed().as_micros() as u64
     }
 
-    /// The wall clock time of a moment of the run, in milliseconds since 1970.
+    /// Converts a time on this clock to milliseconds since the Unix epoch.
     pub fn unix_ms(&self, at_us: u64) -> i64 {
         ((self.start_unix_us + at_us) / 1000) as i64
     }
 
-    /// Sleeps until a moment of the run; returns at once when it has passed.
+    /// Sleeps until `at_us` on this clock. Returns immediately if that time has passed.
     pub async fn sleep_until(&self, at_us: u64) {
         tokio::time::sleep_until((self.start + Duration::from_micros(at_us)).into()).await;
     }
@@ -59,24 +59,24 @@ const TICK_US: u64 = 2000;
 /// The maximum sleep of a schedule, so that it notices the stop flag.
 const STOP_CHECK_US: u64 = 100_000;
 
-/// When each record of a producer is due: evenly spread, whatever happens.
+/// A producer's send times: evenly spaced, and independent of acknowledgements.
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
-    /// The clock of the run.
     pub clock: RunClock,
-    /// When the first record is due, in microseconds of the run.
+    /// The first record's scheduled send time, in microseconds since the run started.
     pub first_us: f64,
     /// Microseconds between two records.
     pub interval_us: f64,
 }
 
 impl Schedule {
-    /// When a record is due, in microseconds of the run.
+    /// A record's scheduled send time, in microseconds since the run started.
     pub fn due_us(&self, sequence: u64) -> u64 {
         (self.first_us + self.interval_us * sequence as f64) as u64
     }
 
-    /// Waits until a record is due and returns when that was; None when told to stop.
+    /// Waits until a record's scheduled send time and returns it. Returns `None` once `stop` is
+    /// set.
     pub async fn wait_for(&self, sequence: u64, stop: &AtomicBool) -> Option<u64> {
         let due_us = self.due_us(sequence);
         loop {
@@ -93,35 +93,35 @@ impl Schedule {
     }
 }
 
-/// What the publisher remembers of a record until its delivery.
+/// Per-record context that is passed to the delivery callback.
 #[derive(Debug, Clone, Copy)]
 pub struct Ticket {
     /// The caller's ID for the record.
     pub tag: u64,
-    /// The partition's index for the measurement of gaps.
+    /// The partition's index in `Gaps`, which measures its stalls.
     pub slot: usize,
-    /// When the record was due.
+    /// The record's scheduled send time.
     pub intended_us: u64,
 }
 
 /// The delivery result of a record.
 #[derive(Debug, Clone)]
 pub enum Delivered {
-    /// Acknowledged, with the offset if the client knows it. The response for a later record implicitly acknowledges
-    /// the earlier ones of its partition, without giving their offsets.
+    /// Acknowledged, with the offset if the client knows it. The response for a later record
+    /// implicitly acknowledges the earlier ones of its partition, without giving their offsets.
     Acknowledged(Option<i64>),
-    /// It may or may not be in the log.
+    /// Delivery failed, but the record may still be in the log.
     Unknown(KafkaError),
-    /// It never left this client.
+    /// Delivery failed, and the record is certainly not in the log.
     NotSent(KafkaError),
 }
 
 type OnDelivery = Box<dyn Fn(Ticket, Delivered) + Send + Sync>;
 
-/// The gaps of a run, shared by all publishers that write to its partitions.
+/// The stall measurements of a run, shared by all its producers.
 pub type SharedGaps = Arc<Mutex<Gaps>>;
 
-/// Locks a mutex whose holders cannot panic halfway through a change.
+/// Locks a mutex and ignores poisoning. Its holders must not panic halfway through an update.
 pub fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
@@ -171,13 +171,13 @@ impl ProducerContext for Deliveries {
     }
 }
 
-/// Whether the error proves that no broker received the record. Other errors are ambiguous: even a record that expires
-/// in the client's queue may have been waiting for a retry.
+/// Whether the error proves that no broker received the record. Other errors are ambiguous: even a
+/// record that expires in the client's queue may have been waiting for a retry.
 fn never_left(error: &KafkaError) -> bool {
     error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageSizeTooLarge)
 }
 
-/// One producer.
+/// A Kafka producer that reports each send and delivery to `Gaps`.
 pub struct Publisher {
     producer: ThreadedProducer<Deliveries>,
 }
@@ -185,13 +185,10 @@ pub struct Publisher {
 /// A record to be published.
 #[derive(Debug, Clone, Copy)]
 pub struct Outgoing<'a> {
-    /// The topic.
     pub topic: &'a str,
-    /// The partition; the publisher must know it, to measure the partition's gap.
+    /// The partition. The caller chooses it, because stalls are measured per partition.
     pub partition: i32,
-    /// The record's key, if any.
     pub key: Option<&'a [u8]>,
-    /// The record's value.
     pub value: &'a [u8],
 }
 
@@ -207,7 +204,7 @@ impl Publisher {
         Self::as_configured(&config, clock, gaps, on_delivery)
     }
 
-    /// Makes a producer with the guarantees of its configuration.
+    /// Creates a producer without overriding `acks` or `enable.idempotence`.
     pub(crate) fn as_configured(
         config: &ClientConfig,
         clock: RunClock,

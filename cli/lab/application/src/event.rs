@@ -71,7 +71,7 @@ pub type Digest = u64;
 pub enum Event {
     /// The first request of a connection.
     Connect { connection: u64, client_id: String },
-    /// The outcome of a batch became known.
+    /// A produced batch, recorded when its outcome became known.
     Produce(Produce),
     /// The application received the offsets `from..to`.
     Fetch { partition: Partition, from: i64, to: i64, read_committed: bool },
@@ -134,7 +134,7 @@ pub struct Stored {
     pub state: State,
 }
 
-/// A record outside a transaction counts as committed.
+/// The state of a record's transaction. A non-transactional record counts as committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
@@ -174,7 +174,7 @@ impl Event {
     }
 }
 
-/// Leaves out the timestamp, which a broker may replace.
+/// Hashes a record's key, value and headers. Omits the timestamp, which a broker may replace.
 pub(crate) fn record_digest(record: &Record) -> Digest {
     digest((&record.key, &record.value, &record.headers))
 }

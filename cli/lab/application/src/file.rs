@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::{Entry, Event, Expectations, History};
 
-/// Above the size of the longest history that the lab records.
+/// The read limit for a history file. It exceeds the largest history that the lab records.
 const FILE_BYTES_MAX: u64 = 2 << 30;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 

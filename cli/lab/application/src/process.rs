@@ -16,12 +16,12 @@ use tokio::time::timeout;
 /// Output beyond this is discarded.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
-/// Dropping it kills the process groups.
+/// A running command. Dropping it kills its process groups.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
     groups: BTreeSet<i32>,
-    /// Closed once no process has the output open.
+    /// This channel closes once every process has closed the stdout and stderr pipe.
     output: watch::Receiver<()>,
 }
 
@@ -73,7 +73,8 @@ impl Process {
         }
     }
 
-    /// Adds the groups whose leader is a child of a known process, and forgets those that have ended.
+    /// Adds the groups whose leader is a child of a known process, and forgets those that have
+    /// ended.
     fn find_groups(&mut self) {
         self.groups
             .retain(|it| Pid::from_raw(*it).is_some_and(|it| test_kill_process_group(it).is_ok()));

@@ -95,7 +95,8 @@ async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), Re
     Ok(())
 }
 
-/// Reads uncommitted, so that an open transaction does not hide later records.
+/// Reads one partition with `read_uncommitted`, so that an open transaction does not hide later
+/// records.
 struct Reader {
     log: Log,
     position: i64,

@@ -29,7 +29,7 @@ struct State {
 #[derive(Debug, Default)]
 pub struct Progress {
     pub has_connected: bool,
-    /// The first topic that it produced to or consumed from.
+    /// The first topic that the application produced to or consumed from.
     pub topic: Option<String>,
     pub groups: BTreeSet<String>,
     pub transactional_id: Option<String>,
@@ -37,7 +37,7 @@ pub struct Progress {
     pub last_fetched_us: Option<u64>,
     /// When each topic last acknowledged a batch.
     pub acknowledged_us: BTreeMap<String, u64>,
-    /// When a transaction last committed. 0 if the producer has begun only its first.
+    /// When a transaction last committed. 0 if one has begun but none has committed yet.
     pub last_committed_us: Option<u64>,
     /// The producer ID and the topics of each transaction.
     open_transactions: BTreeSet<(i64, String)>,
@@ -75,7 +75,8 @@ impl Progress {
         self.open_transactions.iter().any(|it| it.1 == topic)
     }
 
-    /// Whether a group of the application has not fetched since `at_us`, although its own records wait.
+    /// Whether a partition with committed offsets has had no records fetched since `at_us`,
+    /// although it holds unread records that the application produced.
     pub fn has_stalled_consumer(&self, at_us: u64) -> bool {
         let mut consumed = self.positions.values().filter(|it| it.committed.is_some());
         consumed.any(|it| it.produced >= Some(it.fetched) && it.fetched_us <= at_us)
@@ -106,7 +107,8 @@ impl Progress {
                 let position = self.position(partition);
                 (position.fetched, position.fetched_us) = (*to, at_us);
             }
-            // The next process does not retry the batches of this one, or commit them.
+            // A restarted application neither retries the old process's batches nor commits its
+            // transactions.
             Event::Stop => (self.retrying, self.open_transactions) = Default::default(),
             Event::Commit { partition, offset, .. } => {
                 self.position(partition).committed = Some(*offset);
@@ -157,7 +159,7 @@ impl Recording {
         self.lock().size_bytes
     }
 
-    /// Keeps the run from passing.
+    /// Records a reason why the evidence is incomplete, which prevents a pass.
     pub fn mark_incomplete(&self, reason: impl Into<String>) {
         let mut state = self.lock();
         if state.incomplete.len() < REASONS_MAX {

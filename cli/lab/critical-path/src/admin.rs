@@ -1,4 +1,4 @@
-//! The path of a metadata change that a client requested.
+//! The critical path of an outage of admin requests.
 
 use recorder::Event;
 
@@ -13,7 +13,7 @@ pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
         Event::RequestForwarded { position, took_us } => Some((it, position, took_us)),
         _ => None,
     });
-    // The response just before the stall may seem to lie within it.
+    // Skip the last response before the outage, which clock error may place inside it.
     let mut completed = completed.filter(|(it, ..)| outage.from_us + CLOCK_ERROR_US < it.at_us);
     let Some((response, position, took_us)) = completed.next() else { return path.finish() };
     let commit = events.iter().filter_map(Commit::of).find(|it| it.position == position);

@@ -1,4 +1,4 @@
-//! The controllers' part of a path: an election, a decision and its commit.
+//! The controller steps of a critical path: election, generation of metadata records, and commit.
 
 use recorder::{Cause, ControllerFailure, Epoch, Event, Position};
 
@@ -12,7 +12,7 @@ pub(crate) struct Commit<'a> {
     pub recorded: &'a Recorded,
     pub position: Position,
     pub causes: &'a [Cause],
-    /// When the controller began to decide.
+    /// When the controller began to generate the batch's metadata records.
     pub began_us: u64,
     pub decided_us: u64,
 }
@@ -42,8 +42,8 @@ impl<'a> Commit<'a> {
     }
 }
 
-/// Adds the election and the load that began `epoch`, if they are among the events up to `to_us`.
-/// Returns whether they are.
+/// Adds the controller election and metadata load for `epoch` to the path. Returns false if no such
+/// election was recorded up to `to_us`.
 pub(crate) fn add_election(
     path: &mut Builder,
     events: &[Recorded],
@@ -121,8 +121,9 @@ pub(crate) fn add_downtime(
     was_down
 }
 
-/// The raft election timeout, if that is what led to the first vote. A leadership transfer has no
-/// pre-vote, and the exit of a process is recorded.
+/// The config key of the raft election timeout, if its expiry triggered `vote`. The other triggers
+/// are a leadership transfer, which has no pre-vote, and a process exit, which is recorded as
+/// `ElectionStarted`.
 fn election_timeout(events: &[Recorded], vote: &Recorded) -> &'static [&'static str] {
     let is_pre_vote = matches!(
         vote.event,

@@ -1,4 +1,4 @@
-//! The result: consecutive steps that cover an outage.
+//! A critical path: consecutive steps that together cover an outage.
 
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ impl Outage {
     }
 }
 
-/// The time until one event. Times count from the fault.
+/// One interval of a critical path, which ends at an event. Times are relative to the fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
     pub phase: Phase,
@@ -79,9 +79,9 @@ pub struct Step {
     pub to_us: u64,
     /// Where the event happened, such as `broker 2` or `client`.
     pub server: String,
-    /// What that server did.
+    /// A description of the event that ended the step.
     pub event: String,
-    /// The settings that bound the step.
+    /// The config keys that limit the step's duration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<String>,
 }
@@ -132,7 +132,8 @@ impl Builder {
         self.step(phase, end.at_us, &end.server, &end.event, settings);
     }
 
-    /// Skips a step that was over before the previous one: it ran in parallel, and delayed nothing.
+    /// Adds a step that ends at `at_us`. Skips it if it ended before the previous step, because it
+    /// then ran in parallel and delayed nothing.
     pub(crate) fn step(
         &mut self,
         phase: Phase,
@@ -170,7 +171,8 @@ impl Builder {
         }
     }
 
-    /// No server can observe the time between its last event and the client's success.
+    /// Completes the path. The time from the last event to the client's success is `Unexplained`,
+    /// because no server can observe it.
     pub(crate) fn finish(mut self) -> Path {
         self.skip_unrelated();
         self.step(Phase::Unexplained, self.outage.to_us, &"client", &"made progress again", &[]);

@@ -5,7 +5,7 @@ use std::fmt;
 use recorder::Event;
 use serde::Serialize;
 
-/// How far the converted time of an event may be off.
+/// The tolerated error of an event's timestamp after conversion to the lab's clock.
 pub(crate) const CLOCK_ERROR_US: u64 = 2000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

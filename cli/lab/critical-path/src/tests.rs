@@ -1,4 +1,4 @@
-//! Paths through recordings in which the order of events alone suggests a wrong cause.
+//! Tests of critical paths for which the order of events alone suggests a wrong cause.
 
 use recorder::{
     BrokerFailure, Cause, ControllerFailure, Epoch, Event, LeaderState, PartitionId, Position,
@@ -33,7 +33,8 @@ fn commit(at_ms: u64, cause: Cause) -> (u64, Server, Event) {
     (at_ms + 5, CONTROLLER, event)
 }
 
-/// Decides in 1 ms, commits in 4 and publishes in 5. The first member of an ISR is the leader.
+/// The events of a leader or ISR change that takes 1 ms to decide, 4 to commit and 5 to publish.
+/// The first member of an ISR is the leader.
 fn change(at_ms: u64, cause: Cause, before: &[i32], after: &[i32]) -> Events {
     let [before, after] = [before, after].map(|isr| LeaderState {
         leader: isr.first().copied(),
@@ -152,7 +153,7 @@ fn only_events_before_the_end_of_the_outage_count() {
     let events =
         recording(&[change(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]), write(400)]);
     assert_eq!(phases(&of_writes(&events, &partition(), outage(40, 50))), [(Unexplained, 10)]);
-    // The first record was due only after the failover.
+    // The first record was scheduled only after the failover.
     assert_eq!(of_writes(&events, &partition(), outage(399, 403)).us(Detect), 100_000);
 }
 

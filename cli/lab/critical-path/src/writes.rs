@@ -1,4 +1,4 @@
-//! The path of a write to one partition.
+//! The critical path of a write outage of one partition.
 
 use recorder::{BrokerFailure, Cause, Event, LeaderState, PartitionId, Position};
 
@@ -15,7 +15,8 @@ struct Change<'a> {
     min_isr: usize,
 }
 
-/// Explains an interval in which a partition acknowledged no record. `events` is in chronological order.
+/// Explains an interval in which a partition acknowledged no record. `events` is in chronological
+/// order.
 pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -> Path {
     let (events, mut path) = (outage.select(events), Builder::new(outage));
     let own: Vec<&Recorded> =
@@ -29,7 +30,8 @@ pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -
     let append = progress.iter().find(|it| matches!(it.event, Event::FirstAppend { .. }));
     let advances =
         progress.iter().filter(|it| matches!(it.event, Event::HighWatermarkAdvanced { .. }));
-    // The failover does not explain a stall that began after the partition had committed new records.
+    // The failover does not explain a stall that began after the partition had committed new
+    // records.
     let has_recovered = |it: &&Recorded| {
         append.is_some_and(|append| append.at_us <= it.at_us)
             && it.at_us + CLOCK_ERROR_US < outage.from_us
@@ -74,7 +76,8 @@ impl<'a> Change<'a> {
             || self.is_election() && self.before.leader == Some(broker)
     }
 
-    /// How well a command explains this change: 0 not at all, 2 if it names a broker whose role changed.
+    /// Scores how well a controller command explains this change: 0 not at all, 1 plausibly, 2 if
+    /// it names a broker whose role changed.
     fn fit(&self, cause: Cause) -> u8 {
         match cause {
             Cause::Fence { broker }
@@ -102,7 +105,7 @@ impl<'a> Change<'a> {
             Event::MetadataApplied { position, .. } => Some((position, it.at_us)),
             _ => None,
         });
-        // One update can carry several commits.
+        // One metadata update on the broker can contain several controller commits.
         let previous = applied.clone().map(|(it, _)| it).rfind(|it| *it < position);
         let commits = events.iter().filter_map(Commit::of);
         let commits = commits.filter(|it| previous < Some(it.position) && it.position <= position);
@@ -134,7 +137,7 @@ impl<'a> Change<'a> {
         path.step(phase, at_us.unwrap_or(self.recorded.at_us), &leader, &self.recorded.event, &[]);
     }
 
-    /// Adds the steps until the controller had the command.
+    /// Adds the steps that led up to the controller command `cause`, such as failure detection.
     fn add_cause(
         &self,
         path: &mut Builder,

@@ -1,7 +1,7 @@
 //! Adds an offset to the wall clock. Monotonic clocks and the times of files are not affected.
 //!
-//! The file `CLOCK_SKEW_FILE` has two native 64-bit integers: the offset in milliseconds, which may change at any time,
-//! and the number of skewed readings so far.
+//! The file `CLOCK_SKEW_FILE` has two native 64-bit integers: the offset in milliseconds, which may
+//! change at any time, and the number of skewed readings so far.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use libc::{c_int, c_void, clockid_t, pthread_cond_t, pthread_mutex_t, timespec, timeval};
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// A later deadline is on the wall clock: no machine has an uptime of 31 years.
+/// A deadline above this value is wall clock time, not monotonic time: no machine has an uptime of
+/// 31 years.
 const UPTIME_MAX_S: i64 = 1_000_000_000;
 
 #[repr(C)]
@@ -23,7 +24,7 @@ struct Skew {
 type ClockGettime = unsafe extern "C" fn(clockid_t, *mut timespec) -> c_int;
 
 static SKEW: OnceLock<&Skew> = OnceLock::new();
-/// The C library's function, which needs no system call.
+/// libc's own `clock_gettime`, which avoids a system call.
 static ORIGINAL: OnceLock<ClockGettime> = OnceLock::new();
 
 // Runs when the library is loaded. Allocators read the clock, so a reading must not allocate.
@@ -48,7 +49,8 @@ fn map_file() -> Option<&'static Skew> {
         File::options().read(true).write(true).create(true).truncate(false).open(path).ok()?;
     file.set_len(size_of::<Skew>() as u64).ok()?;
     let access = libc::PROT_READ | libc::PROT_WRITE;
-    // SAFETY: the mapping is aligned, lies within the file, and is never removed. All bytes are a valid `Skew`.
+    // SAFETY: the mapping is aligned, lies within the file, and is never removed. All bytes are a
+    // valid `Skew`.
     unsafe {
         let memory = libc::mmap(
             std::ptr::null_mut(),
@@ -116,7 +118,8 @@ unsafe extern "C" {
     ) -> c_int;
 }
 
-/// The kernel compares a deadline with the true time. Without this, a timer whose clock is behind would spin.
+/// Removes the skew from a wall clock deadline, because the kernel compares it with the true time.
+/// Otherwise a timer whose clock is behind would spin.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pthread_cond_timedwait(
     condition: *mut pthread_cond_t,

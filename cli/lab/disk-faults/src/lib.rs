@@ -5,8 +5,8 @@
 //! echo full > /b1/disk
 //! ```
 //!
-//! Faults apply to all files below `DISK_FAULTS_BELOW`. `DISK_FAULTS_FILE` names the current fault, and may change at
-//! any time:
+//! Faults apply to all files below `DISK_FAULTS_BELOW`. `DISK_FAULTS_FILE` names the current fault,
+//! and may change at any time:
 //!
 //! | word | what happens |
 //! |---|---|
@@ -19,12 +19,12 @@
 //!
 //! The file `DISK_FAULTS_FILE.met` is created when a fault affects a call.
 //!
-//! The library also tracks what would survive a power failure: the extended attribute `user.synced` of a written file
-//! is its length at the last sync, in decimal. To simulate a power failure, kill the process and truncate every file to
-//! that length.
+//! The library also tracks what would survive a power failure: the extended attribute `user.synced`
+//! of a written file is its length at the last sync, in decimal. To simulate a power failure, kill
+//! the process and truncate every file to that length.
 //!
-//! Reads, directory operations and memory maps are not affected, nor are other files, pipes and sockets. A truncation
-//! counts as durable immediately.
+//! Reads, directory operations and memory maps are not affected, nor are other files, pipes and
+//! sockets. A truncation counts as durable immediately.
 //!
 //! The same library redirects connections (`routes`) and skews the wall clock (`clock`).
 
@@ -40,9 +40,9 @@ use std::time::Duration;
 
 use libc::{c_int, c_long, c_void, iovec, off_t, size_t, ssize_t};
 
-/// The length that a power failure would leave.
+/// The extended attribute with a file's length at its last sync, which survives a power failure.
 const SYNCED: &CStr = c"user.synced";
-/// Digits of the longest length.
+/// The maximum number of decimal digits in a `u64` file length.
 const DIGITS_MAX: usize = 20;
 
 struct Disk {
@@ -98,7 +98,8 @@ impl Disk {
                 panic!("{}: unknown disk fault '{word}'", self.trouble.display())
             }
         };
-        // Record for the test harness that the fault was hit. The harness may be gone, so ignore errors.
+        // Record for the test harness that the fault was hit. The harness may be gone, so ignore
+        // errors.
         if !self.met.exists() {
             let _ = File::create(&self.met);
         }
@@ -108,7 +109,7 @@ impl Disk {
 
 fn status(descriptor: c_int) -> Option<libc::stat64> {
     let mut status = MaybeUninit::<libc::stat64>::uninit();
-    // SAFETY: fstat64 fills it when it returns 0.
+    // SAFETY: `fstat64` has initialized `status` if it returns 0.
     unsafe { (libc::fstat64(descriptor, status.as_mut_ptr()) == 0).then(|| status.assume_init()) }
 }
 
@@ -190,13 +191,13 @@ fn cut(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(file: c_int, from: *const c_void, length: size_t) -> ssize_t {
-    // SAFETY: the kernel checks what it is given.
+    // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
     write_to(file, || unsafe { libc::syscall(libc::SYS_write, file, from, length) }) as ssize_t
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn writev(file: c_int, from: *const iovec, count: c_int) -> ssize_t {
-    // SAFETY: the kernel checks what it is given.
+    // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
     write_to(file, || unsafe { libc::syscall(libc::SYS_writev, file, from, count) }) as ssize_t
 }
 
@@ -207,7 +208,7 @@ unsafe extern "C" fn pwrite64(
     length: size_t,
     at: off_t,
 ) -> ssize_t {
-    // SAFETY: the kernel checks what it is given.
+    // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
     let write = || unsafe { libc::syscall(libc::SYS_pwrite64, file, from, length, at) };
     write_to(file, write) as ssize_t
 }
@@ -219,30 +220,30 @@ unsafe extern "C" fn pwrite(
     length: size_t,
     at: off_t,
 ) -> ssize_t {
-    // SAFETY: on 64 bits both are one function.
+    // SAFETY: `pwrite` and `pwrite64` are identical on 64-bit targets.
     unsafe { pwrite64(file, from, length, at) }
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn ftruncate64(file: c_int, length: off_t) -> c_int {
-    // SAFETY: the kernel checks what it is given.
+    // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
     cut(file, length, || unsafe { libc::syscall(libc::SYS_ftruncate, file, length) }) as c_int
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn ftruncate(file: c_int, length: off_t) -> c_int {
-    // SAFETY: on 64 bits both are one function.
+    // SAFETY: `ftruncate` and `ftruncate64` are identical on 64-bit targets.
     unsafe { ftruncate64(file, length) }
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fsync(file: c_int) -> c_int {
-    // SAFETY: the kernel checks what it is given.
+    // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
     sync(file, || unsafe { libc::syscall(libc::SYS_fsync, file) }) as c_int
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
-    // SAFETY: the kernel checks what it is given.
+    // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
     sync(file, || unsafe { libc::syscall(libc::SYS_fdatasync, file) }) as c_int
 }

@@ -1,6 +1,7 @@
 //! Redirects connections to the lab's proxies, for servers that have no setting for that.
 //!
-//! Each line of the file `NETWORK_ROUTES_FILE` has a loopback port, a space, and the port of its proxy.
+//! Each line of the file `NETWORK_ROUTES_FILE` has a loopback port, a space, and the port of its
+//! proxy.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -18,14 +19,15 @@ static ROUTES: LazyLock<BTreeMap<u16, u16>> = LazyLock::new(|| {
     text.unwrap_or_default().lines().filter_map(parse).collect()
 });
 
-/// Both ports are in network byte order.
+/// Maps a loopback port to its proxy's port, if it has one. Both are in network byte order.
 fn route(port: u16, is_loopback: bool) -> u16 {
     ROUTES.get(&u16::from_be(port)).filter(|_| is_loopback).map_or(port, |it| it.to_be())
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn connect(socket: c_int, address: *const sockaddr, length: socklen_t) -> c_int {
-    // SAFETY: the caller passes `length` readable bytes, and each read is of exactly that size or of the family.
+    // SAFETY: the caller passes `length` readable bytes, and each read is of exactly that size or
+    // of the family.
     unsafe {
         let call = |address: *const sockaddr| {
             libc::syscall(libc::SYS_connect, socket, address, length) as c_int

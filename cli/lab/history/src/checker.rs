@@ -1,8 +1,8 @@
 //! Checks a history for lost, duplicated, reordered and phantom records.
 //!
-//! The rules follow published consistency tests of Kafka-like systems, and run in linear passes: version orders first
-//! (`versions`), then set membership (lost, unseen, phantom), then the order that each process saw, then dependency
-//! cycles among transactions.
+//! The rules follow published consistency tests of Kafka-like systems, and run in linear passes:
+//! version orders first (`versions`), then set membership (lost, unseen, phantom), then the order
+//! that each process saw, then dependency cycles among transactions.
 
 use std::collections::{HashMap, HashSet};
 
@@ -50,7 +50,8 @@ fn find_lost(
     verdict: &mut Verdict,
 ) {
     let log_starts = history.log_starts();
-    // How far each key was certainly read: the highest first position of any value that was read.
+    // For each partition, the highest log position that was certainly read. A duplicated value
+    // counts at its first position.
     let bounds: Vec<Option<u32>> = keys
         .iter()
         .map(|key| key.values.values().filter(|version| version.read).filter_map(|v| v.first).max())
@@ -173,7 +174,8 @@ fn follow_sends(
     }
     for send in operation.sends() {
         let versions = &keys[send.key as usize];
-        // Skip a send with an unknown log position, and compare the next send with the one before it.
+        // Skip a send with an unknown log position, and compare the next send with the one before
+        // it.
         let Some(to) = versions.place(send.value) else { continue };
         let before = sent.insert(send.key, send.value);
         if let Some(before) = before
@@ -194,7 +196,8 @@ fn follow_sends(
     }
 }
 
-/// A cycle needs operations that touch several keys or both read and write, which only transactions do.
+/// Finds dependency cycles. A cycle needs operations that touch several partitions or both read and
+/// write, which only transactions do.
 fn find_circles(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
     let operations = history.operations();
     let is_transaction =

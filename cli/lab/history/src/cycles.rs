@@ -5,7 +5,7 @@ use std::collections::HashMap;
 /// Edges from a node to those that depend on it.
 pub(super) type Graph = HashMap<u32, Vec<u32>>;
 
-/// All components of more than one node (Tarjan's algorithm, without recursion).
+/// The strongly connected components with more than one node (iterative Tarjan's algorithm).
 pub(super) fn circles(graph: &Graph) -> Vec<Vec<u32>> {
     let mut roots: Vec<u32> = graph.keys().copied().collect();
     roots.sort_unstable();

@@ -30,9 +30,9 @@ pub enum HistoryFileError {
     /// A line is not an operation: fix or remove it.
     #[error("line {line} of the history is not a valid operation: {reason}")]
     Malformed {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong with it.
+        /// Why the line is invalid.
         reason: String,
     },
 }

@@ -1,8 +1,8 @@
 //! A history: the client operations of a run and their results. It is the checker's only input.
 //!
-//! It holds only completed operations. Those of one process are in the order in which it issued them; the order between
-//! processes has no meaning. Values are unique within a key (a topic partition): the workload guarantees this, and the
-//! checker relies on it.
+//! It holds only completed operations. Those of one process are in the order in which it issued
+//! them; the order between processes has no meaning. Values are unique within a key (a topic
+//! partition): the workload guarantees this, and the checker relies on it.
 
 mod checker;
 mod cycles;
@@ -22,46 +22,48 @@ use std::collections::HashMap;
 /// A topic partition, as an index into the names of its history.
 pub type Key = u32;
 
-/// A record's value, unique within its key.
+/// A record's value, unique within its partition.
 pub type Value = u64;
 
-/// Whether an operation took place. A send that timed out is `Info`, never `Fail`: it may still be appended.
+/// Whether an operation took place. A send that timed out is `Info`, never `Fail`: it may still be
+/// appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took place.
+    /// The operation succeeded.
     Ok,
     /// The outcome is unknown.
     Info,
-    /// It certainly did not take place.
+    /// The operation definitely had no effect.
     Fail,
 }
 
 /// Whether the history ends with a read of every partition from beginning to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FinalRead {
-    /// A record that must be in the log but is missing from the final read is lost, even if it was read earlier.
+    /// A record that must be in the log but is missing from the final read is lost, even if it was
+    /// read earlier.
     Complete,
     /// Only gaps below the highest record read count as lost.
     Partial,
 }
 
-/// One value written to one key.
+/// One record produced to one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Send {
     /// The partition.
     pub key: Key,
     /// The acknowledged offset, if any.
     pub offset: Option<i64>,
-    /// The value sent.
     pub value: Value,
 }
 
-/// The records of one key that one poll returned, in the order of their delivery.
+/// The records of one partition that one poll returned, in delivery order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poll {
     /// The partition.
     pub key: Key,
-    /// The key was assigned to or revoked from this process meanwhile, so its position may jump here.
+    /// Whether the partition was assigned or revoked during the poll, so that the consumer's
+    /// position may jump.
     pub rebalanced: bool,
     /// Offsets and values.
     pub records: Vec<(i64, Value)>,
@@ -69,7 +71,8 @@ pub struct Poll {
     pub received_us: Option<u64>,
 }
 
-/// When a request was first sent, and when its response arrived. All times of a history are from one clock.
+/// When a request was first sent, and when its response arrived. All times of a history are from
+/// one clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Span {
     /// No attempt was sent before this time.
@@ -91,36 +94,38 @@ pub enum Step {
     Commit(u64),
 }
 
-/// What a process did.
+/// The operation that a producer or consumer performed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// It sent one record.
+    /// A producer sent one record.
     Send(Send),
-    /// It polled once, with `read_committed`.
+    /// A consumer polled once, with `read_committed`.
     Poll(Vec<Poll>),
-    /// It polled once, with `read_uncommitted`.
+    /// A consumer polled once, with `read_uncommitted`.
     PollUncommitted(Vec<Poll>),
-    /// It initialized a producer with this transactional id, which fences the earlier ones.
+    /// A producer was initialized with this transactional id, which fences earlier producers.
     Init(Box<str>, Span),
-    /// It listed the last stable offset of a key.
+    /// A client listed the last stable offset of a partition.
     StableOffset(Key, i64, Span),
-    /// It listed the offsets of a key after all faults, producers and transaction timeouts had ended.
+    /// A client listed a partition's offsets after all faults, producers and transaction timeouts
+    /// had ended.
     Settled {
         /// The partition.
         key: Key,
         /// The last stable offset.
         stable: i64,
-        /// The high watermark, which was listed first.
+        /// The high watermark, listed before the last stable offset.
         end: i64,
     },
-    /// It found that retention has deleted the records of a key below this offset, as the topic's settings permit.
+    /// Retention has deleted a partition's records below this offset, as the topic's settings
+    /// permit.
     LogStart(Key, i64),
-    /// It ran a transaction.
+    /// A producer ran a transaction.
     Transaction(Vec<Step>),
-    /// It assigned keys to itself manually. Keys that it already had keep their positions.
+    /// A consumer assigned partitions manually. Those that it already had keep their positions.
     Assign(Vec<Key>),
-    /// Its group assigned it these keys; from here on it may read records again, or skip those that another member
-    /// read.
+    /// The group assigned these partitions to a member, which may now reread records, or skip those
+    /// that another member read.
     Subscribe(Vec<Key>),
 }
 
@@ -134,7 +139,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Everything it wrote, in order.
+    /// The records that the operation produced, in order.
     pub fn sends(&self) -> impl Iterator<Item = &Send> {
         let (one, many) = match &self.action {
             Action::Send(send) => (Some(send), [].as_slice()),
@@ -164,7 +169,7 @@ impl Operation {
         })
     }
 
-    /// Everything it read with `read_committed`, in order.
+    /// The operation's `read_committed` polls, in order.
     pub fn polls(&self) -> impl Iterator<Item = &Poll> {
         let (one, many) = match &self.action {
             Action::Poll(polls) => (polls.as_slice(), [].as_slice()),
@@ -179,7 +184,7 @@ impl Operation {
     }
 }
 
-/// Operations and the names of the keys they touch.
+/// Client operations, and the names of the partitions that they use.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     names: Vec<String>,
@@ -188,12 +193,11 @@ pub struct History {
 }
 
 impl History {
-    /// An empty history.
     pub fn new() -> History {
         History::default()
     }
 
-    /// Returns the key for a name, and creates it if it is new.
+    /// Returns the key for a partition name, and allocates one if the name is new.
     pub fn key(&mut self, name: &str) -> Key {
         if let Some(key) = self.keys.get(name) {
             return *key;
@@ -204,19 +208,20 @@ impl History {
         key
     }
 
-    /// The name of a key of this history.
+    /// The partition name for a key, such as `orders-0`.
     pub fn name(&self, key: Key) -> &str {
         &self.names[key as usize]
     }
 
-    /// How many keys it names.
+    /// The number of partitions in the history.
     pub fn key_count(&self) -> usize {
         self.names.len()
     }
 
     /// Appends an operation, whose keys come from [`History::key`].
     ///
-    /// A commit that returned an error may still take effect, even if an abort follows. Its outcome becomes unknown.
+    /// A commit that returned an error may still take effect, even if an abort follows. Its outcome
+    /// becomes unknown.
     pub fn push(&mut self, mut operation: Operation) {
         if operation.outcome == Outcome::Fail && operation.commit_requested_us().is_some() {
             operation.outcome = Outcome::Info;
@@ -231,7 +236,7 @@ impl History {
         self.operations.push(operation);
     }
 
-    /// For each key, the offset below which retention has deleted its records.
+    /// For each partition, the offset below which retention has deleted its records.
     pub fn log_starts(&self) -> Vec<i64> {
         let mut starts = vec![i64::MIN; self.key_count()];
         for operation in self.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
@@ -242,7 +247,7 @@ impl History {
         starts
     }
 
-    /// All operations, in the order of their pushes.
+    /// All operations, in insertion order.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }

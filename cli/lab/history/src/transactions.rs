@@ -1,7 +1,9 @@
-//! The guarantees of transactions that need times or offsets: isolation, fencing, exactly-once processing and progress.
+//! The guarantees of transactions that need times or offsets: isolation, fencing, exactly-once
+//! processing and progress.
 //!
-//! Atomicity needs no rule here. A transaction counts as committed once any of its records is read, so the others are
-//! reported as lost. Partitions become visible at different moments, so no rule compares them before the final read.
+//! Atomicity needs no rule here. A transaction counts as committed once any of its records is read,
+//! so the others are reported as lost. Partitions become visible at different moments, so no rule
+//! compares them before the final read.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -41,7 +43,8 @@ fn find_early_reads(history: &History, keys: &[KeyVersions], verdict: &mut Verdi
     }
 }
 
-/// A producer is fenced by an initialization that starts after its own has completed.
+/// Finds commits by fenced producers. A producer is fenced by an initialization of the same
+/// transactional id that starts after its own has completed.
 fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
     let mut inits: HashMap<&str, Vec<Span>> = HashMap::new();
     for operation in history.operations() {
@@ -56,7 +59,7 @@ fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Ve
             let later = inits[&**id].iter().filter(|it| it.from_us > own.to_us);
             fenced_us.insert(process, later.map(|it| it.to_us).min());
         }
-        // Clients commit an empty transaction without a request.
+        // Ignore empty transactions, which clients commit without sending EndTxn.
         if let Some(requested_us) = operation.commit_requested_us()
             && fenced_us.get(&process).copied().flatten().is_some_and(|it| it < requested_us)
             && let Some(send) = operation.sends().next()
@@ -70,7 +73,7 @@ fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Ve
     }
 }
 
-/// What the transactions of one group consumed from one key.
+/// The records that the transactions of one group consumed from one partition.
 #[derive(Default)]
 struct Consumed {
     committed: HashSet<Value>,
@@ -128,7 +131,8 @@ fn find_inexact_processing(
 }
 
 fn check_stable_offsets(history: &History, verdict: &mut Verdict) {
-    // (time, is the response, key, offset). At equal times a request sorts first, so it counts as concurrent.
+    // (time, is the response, key, offset). At equal times a request sorts first, so it counts as
+    // concurrent.
     let mut events = Vec::new();
     for operation in history.operations().iter().filter(|it| it.outcome == Outcome::Ok) {
         match operation.action {

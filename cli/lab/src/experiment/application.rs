@@ -12,7 +12,7 @@ pub struct Application {
     /// The program and its arguments. If it is empty, the lab runs its own workload.
     #[serde(skip)]
     pub command: Vec<String>,
-    /// Further topics to create.
+    /// Topics to create in addition to `input` and `output`.
     #[serde(deserialize_with = "one_or_more")]
     pub topics: Vec<String>,
     /// The topic to which the lab produces.
@@ -30,7 +30,8 @@ pub struct Application {
     pub port: u16,
     /// Where the application is in the topology.
     pub region: Option<String>,
-    /// The time to start, to catch up after the faults, and for `verify`.
+    /// The timeout for each of the application's startup, its catch-up after the faults, and
+    /// `verify`.
     #[serde(deserialize_with = "some_within::<_, 1, 3600>")]
     pub timeout_s: Option<u32>,
 }
@@ -41,7 +42,7 @@ impl Application {
         self.input.iter().chain(&self.output).chain(&self.topics)
     }
 
-    /// An error has the wrong key and the reason.
+    /// Validates the section. An error holds the invalid key and the reason.
     pub(super) fn validate(&self) -> Result<(), (String, String)> {
         for (key, value) in [("output", &self.output), ("input_value", &self.input_value)] {
             if value.is_some() && self.input.is_none() {

@@ -3,12 +3,10 @@
 use super::Experiment;
 use super::file::nearest;
 
-/// An experiment that is built in.
 #[derive(Debug, Clone, Copy)]
 pub struct BuiltIn {
-    /// Its name.
     pub name: &'static str,
-    /// Its file, comments included.
+    /// The TOML source, including comments.
     pub text: &'static str,
 }
 
@@ -83,7 +81,8 @@ pub const CAMPAIGNS: &[(&str, u32)] = &[
     ("bridge", 10),
     ("leader-alone", 10),
     ("controller-cut", 10),
-    // 50 must be conclusive. A few are not, because one fault removes the target of another.
+    // The target is 50 conclusive repeats. A few are inconclusive, because one fault removes the
+    // target of another.
     ("random", 55),
     ("everything", 20),
     ("mode-switch", 10),
@@ -97,18 +96,18 @@ pub const CAMPAIGNS: &[(&str, u32)] = &[
 /// What `janus lab new` writes: every setting, explained.
 pub const TEMPLATE: &str = include_str!("../../experiments/template.toml");
 
-/// All of them, the standard set first.
+/// All built-in experiments, starting with the standard suite.
 pub fn all() -> impl Iterator<Item = BuiltIn> {
     SUITE.iter().chain(MORE).copied()
 }
 
 impl BuiltIn {
-    /// The one of this name.
+    /// Looks up a built-in experiment by name.
     pub fn find(name: &str) -> Option<Self> {
         all().find(|experiment| experiment.name == name)
     }
 
-    /// The name that was probably meant.
+    /// The closest built-in name, to suggest after a typo.
     pub fn nearest(name: &str) -> Option<&'static str> {
         nearest(name, all().map(|experiment| experiment.name))
     }

@@ -11,11 +11,11 @@ use super::fault_target::{FaultTarget, Servers};
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(try_from = "Form")]
 pub struct Fault {
-    /// Seconds after the load has become steady.
+    /// The start time, in seconds after the load has become steady.
     pub at_s: f64,
     /// The upper bound of a random additional delay, in seconds.
     pub spread_s: f64,
-    /// What is done.
+    /// The kind of fault.
     pub act: Act,
     /// The target servers. Empty for a cluster-wide action.
     pub whom: Vec<FaultTarget>,
@@ -30,12 +30,12 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Its targets and their peers.
+    /// The fault's targets, followed by the peers of a network fault.
     pub(crate) fn targets(&self) -> impl Iterator<Item = &FaultTarget> {
         self.whom.iter().chain(&self.from)
     }
 
-    /// Whether one of its links may have a ZooKeeper server at both ends.
+    /// Whether the fault may affect a link between two ZooKeeper servers.
     pub(super) fn affects_ensemble_links(&self) -> bool {
         use FaultTarget::{All, Majority, QuorumLeader};
         let includes_one = |targets: &[FaultTarget]| {
@@ -58,13 +58,13 @@ impl Fault {
 pub enum SwitchStep {
     /// The target store has been chosen.
     Planned,
-    /// That store has a leader, which copies the metadata.
+    /// The target store has a leader, which copies the metadata.
     Copying,
     /// The copy has caught up for the first time.
     Copied,
     /// Metadata changes are frozen, so that the copy can catch up completely.
     Frozen,
-    /// The old store has recorded its successor and accepts no more writes.
+    /// The old metadata store has recorded the switch to the new one, and accepts no more writes.
     Left,
     /// The new store is active.
     Serving,
@@ -76,7 +76,7 @@ impl fmt::Display for SwitchStep {
     }
 }
 
-/// What is done to a server.
+/// The kind of fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Act {
     /// SIGKILL; started again afterwards.
@@ -89,14 +89,14 @@ pub enum Act {
     Restart,
     /// A network partition from other servers. Clients still reach it.
     Cut(Way),
-    /// Adds latency and jitter to its links to other servers.
+    /// Adds latency and jitter to the target's links to other servers.
     Delay {
         /// The minimum added latency.
         delay_ms: u32,
         /// The upper bound of a random additional delay.
         jitter_ms: u32,
     },
-    /// Limits the bandwidth of its links to other servers, in both directions.
+    /// Limits the bandwidth of the target's links to other servers, in both directions.
     Throttle {
         /// In kB (1000 bytes) per second, for each connection and direction.
         kb_per_s: u32,
@@ -105,18 +105,18 @@ pub enum Act {
     Disk(Disk),
     /// A power failure: SIGKILL, and unsynced data is lost; started again afterwards.
     Unplug,
-    /// SIGKILL, and one bit is flipped in its log of the partition; started again afterwards.
+    /// Kills the broker, flips one bit in its log of the partition, and restarts it afterwards.
     Flip,
-    /// A new broker takes its place: partitions move there, the old one is removed.
+    /// Adds a new broker, reassigns the target's replicas to it, and removes the target.
     Replace,
-    /// The cluster moves to its other mode.
+    /// Switches the cluster between ZooKeeper mode and raft mode.
     Switch,
-    /// Its wall clock jumps, and jumps back afterwards.
+    /// Skews the target's wall clock for the duration of the fault.
     Clock {
         /// Negative if the clock is behind.
         skew_ms: i32,
     },
-    /// The application's connection closes in place of the next successful response of this API.
+    /// Drops the next successful response of this API, and closes the application's connection.
     LoseResponse(ApiKey),
 }
 
@@ -124,7 +124,7 @@ pub enum Act {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Way {
-    /// Nothing gets in or out.
+    /// Inbound and outbound traffic is blocked.
     #[default]
     Both,
     /// Inbound traffic is blocked.
@@ -154,7 +154,7 @@ pub enum Disk {
 pub enum Lasting {
     /// A one-off action without a duration.
     Once,
-    /// Seconds.
+    /// A fixed duration in seconds.
     Seconds(f64),
     /// A multiple of the broker session timeout.
     Sessions(f64),
@@ -252,7 +252,7 @@ impl From<Response> for Act {
     }
 }
 
-/// There is only one thing to switch.
+/// The value of the `switch` key. Only `"mode"` is valid.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum SwitchWhat {
@@ -261,7 +261,7 @@ enum SwitchWhat {
 
 const ACTS: &str = "kill, stop, pause, restart, cut, delay, throttle, disk, unplug, flip, replace, switch, \
                     clock, lose_response";
-/// The latest beginning and the greatest length of a fault.
+/// The upper bound on a fault's start time and duration.
 const SECONDS_MAX: f64 = 24.0 * 3600.0;
 
 impl Form {

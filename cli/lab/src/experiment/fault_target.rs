@@ -1,4 +1,4 @@
-//! The servers that a fault hits, in words: `leader 0`, `controller active`.
+//! Fault targets as an experiment file names them, such as `leader 0` or `controller active`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::file::nearest;
 
-/// Stored inline, so that a target can be copied.
+/// A region name, stored inline so that `FaultTarget` is `Copy`.
 pub type RegionName = arrayvec::ArrayString<32>;
 
 /// The target of a fault, resolved when the fault is injected.
@@ -18,7 +18,7 @@ pub enum FaultTarget {
     Leader(i32),
     /// A broker that follows this partition.
     Follower(i32),
-    /// The broker with this number.
+    /// The broker with this ID.
     Broker(i32),
     /// The coordinator of the workload's consumer group.
     GroupCoordinator,
@@ -32,7 +32,8 @@ pub enum FaultTarget {
     ZooKeeperLeader,
     /// A follower in the ZooKeeper ensemble.
     ZooKeeperFollower,
-    /// A majority of the metadata quorum: the controllers, or the ZooKeeper ensemble if there is one.
+    /// A majority of the metadata quorum: the controllers, or the ZooKeeper ensemble if there is
+    /// one.
     Majority,
     /// All brokers.
     Brokers,
@@ -46,7 +47,7 @@ pub enum FaultTarget {
     OldController,
     /// The controller that the switch makes active.
     NewController,
-    /// `janus mode switch` itself.
+    /// The running `janus mode switch` process.
     Command,
     /// The leader of the ZooKeeper ensemble if the cluster uses one, or else the active controller.
     QuorumLeader,
@@ -66,12 +67,12 @@ impl FaultTarget {
         if let Self::Region(name) = self { Some(name) } else { None }
     }
 
-    /// Whether there must be a ZooKeeper ensemble.
+    /// Whether this target requires a ZooKeeper ensemble.
     pub(crate) fn is_of_the_ensemble(self) -> bool {
         matches!(self, Self::ZooKeeperLeader | Self::ZooKeeperFollower | Self::ZooKeepers)
     }
 
-    /// Whether it names the same servers whatever their roles are.
+    /// Whether this target resolves to the same servers regardless of elections.
     pub(crate) fn is_fixed(self) -> bool {
         matches!(
             self,

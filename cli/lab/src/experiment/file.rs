@@ -8,7 +8,7 @@ use toml::{Table, Value};
 use super::workload::is_secret;
 use super::{Experiment, Load, Properties};
 
-/// An experiment that cannot be read, with the place and what to do.
+/// An error in reading or validating an experiment file.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file is missing, or is not text.
@@ -17,27 +17,27 @@ pub enum FileError {
     /// The experiment is invalid with these overrides.
     #[error("{name} with {overrides}: {reason}")]
     Override {
-        /// The file.
+        /// The file name.
         name: String,
-        /// `KEY=VALUE, ...`
+        /// The overrides, formatted as `KEY=VALUE, ...`.
         overrides: String,
-        /// What is wrong, and what may have been meant.
+        /// The error message, with a suggestion for a likely typo.
         reason: String,
     },
-    /// The text is wrong in this line.
+    /// A line of the file has a syntax error or an invalid setting.
     #[error("{name}, line {line}: {reason}")]
     Malformed {
-        /// The file.
+        /// The file name.
         name: String,
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong, and what may have been meant.
+        /// The error message, with a suggestion for a likely typo.
         reason: String,
     },
 }
 
 impl Experiment {
-    /// Reads a file.
+    /// Reads an experiment file. Returns the experiment and its source text.
     pub fn read(path: &Path) -> Result<(Self, String), FileError> {
         let text = text::read(path)?;
         let mut experiment = Self::parse(&path.display().to_string(), &text)?;
@@ -83,7 +83,8 @@ impl Experiment {
         Ok(experiment)
     }
 
-    /// The properties that a key such as `load.client.linger.ms` belongs to, and the rest of the key.
+    /// The properties that a key such as `load.client.linger.ms` belongs to, and the rest of the
+    /// key.
     fn properties_of<'a>(&mut self, key: &'a str) -> Option<(&mut Properties, &'a str)> {
         let Load { topic, client, producer, consumer, .. } = &mut self.load;
         let all = [&mut self.cluster.set, topic, client, producer, consumer];
@@ -173,7 +174,7 @@ pub(crate) fn toml_error(name: &str, text: &str, error: &toml::de::Error) -> Fil
     FileError::Malformed { name: name.to_owned(), line, reason }
 }
 
-/// Adds the known name that is nearest to an unknown one.
+/// Adds a "did you mean" suggestion to an error about an unknown field or variant.
 fn with_suggestion(message: &str) -> String {
     // serde says: unknown field `repeat`, expected one of `about`, `repeats`, ...
     let message = message.trim();
@@ -189,7 +190,7 @@ fn with_suggestion(message: &str) -> String {
     }
 }
 
-/// The known word that was probably meant, if any is near.
+/// The known word with the smallest edit distance to `word`, if it is close enough for a typo.
 pub(super) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let bound = (word.chars().count() / 3).clamp(1, 5);
     known
@@ -199,7 +200,7 @@ pub(super) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> O
         .map(|(_, known)| known)
 }
 
-/// A whole number between two bounds.
+/// Deserializes an integer in `MIN..=MAX`.
 pub(super) fn within<'de, D: Deserializer<'de>, const MIN: u32, const MAX: u32>(
     deserializer: D,
 ) -> Result<u32, D::Error> {

@@ -1,7 +1,8 @@
-//! An experiment: a cluster, a load, what breaks when, and the limits. It is written as a TOML file.
+//! An experiment: a cluster, a load, what breaks when, and the limits. It is written as a TOML
+//! file.
 //!
-//! `experiments/*.toml` are built into the program; their comments explain them, and `template.toml` explains every
-//! setting. An invalid file is rejected with a line number (`file`).
+//! `experiments/*.toml` are built into the program; their comments explain them, and
+//! `template.toml` explains every setting. An invalid file is rejected with a line number (`file`).
 
 mod application;
 mod builtin;
@@ -30,19 +31,19 @@ use serde::{Deserialize, Serialize};
 
 use file::{at_least_one, some_within, within};
 
-/// What is set up, what breaks, and what must hold.
+/// An experiment definition: the cluster, the workload, the faults and the limits.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Experiment {
-    /// The name of its file, without `.toml`.
+    /// The name of the experiment file, without `.toml`.
     #[serde(skip)]
     pub name: String,
-    /// What happens, in a few words that make sense in a table.
+    /// A short description of the experiment.
     pub about: String,
-    /// The kind of gap by which systems are compared.
+    /// The kind of unavailability by which systems are compared.
     #[serde(default)]
     pub measure: Measure,
-    /// How often it is repeated with each system.
+    /// The number of repeats for each system under test.
     #[serde(default = "defaults::repeats", deserialize_with = "within::<_, 1, 10_000>")]
     pub repeats: u32,
     /// The seed of all random choices.
@@ -54,10 +55,10 @@ pub struct Experiment {
     /// Whether the file or an override sets `timeouts`.
     #[serde(skip)]
     pub names_timeouts: bool,
-    /// The servers.
+    /// The size and settings of the cluster.
     #[serde(default)]
     pub cluster: Cluster,
-    /// What clients do meanwhile.
+    /// The client workload that runs during the faults.
     #[serde(default)]
     pub load: Load,
     /// The regions of the servers.
@@ -69,14 +70,14 @@ pub struct Experiment {
     /// How many of the faults are randomly chosen for each repeat; `None` for all.
     #[serde(default)]
     pub draw: Option<u32>,
-    /// Whether the faults that wait for a step of a mode switch are used in rotation. Each gets two repeats, one for
-    /// each direction of the switch.
+    /// Whether the faults that wait for a step of a mode switch are used in rotation. Each gets two
+    /// repeats, one for each direction of the switch.
     #[serde(default)]
     pub turns: bool,
-    /// What breaks.
+    /// The faults to inject.
     #[serde(rename = "fault", deserialize_with = "at_least_one")]
     pub faults: Vec<Fault>,
-    /// Set before the run: a system that exceeds one fails.
+    /// Upper bounds on unavailability and latency. A system that exceeds one fails.
     #[serde(default)]
     pub limits: Limits,
     /// The setting to vary, if this is a sweep.
@@ -115,14 +116,13 @@ pub enum Timeouts {
     Equal,
 }
 
-/// How many servers of each kind.
+/// The `[cluster]` section: server counts and settings.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Cluster {
-    /// Brokers.
     #[serde(deserialize_with = "within::<_, 1, 9>")]
     pub brokers: u32,
-    /// Controllers; ZooKeeper servers, where there is an ensemble.
+    /// The number of controllers, and of ZooKeeper servers if there is an ensemble.
     #[serde(deserialize_with = "within::<_, 1, 9>")]
     pub controllers: u32,
     /// Settings of Janus's servers, in addition to those of `janus up`.
@@ -133,12 +133,13 @@ pub struct Cluster {
     /// The session timeout of brokers in every mode. It overrides that of `timeouts`.
     #[serde(deserialize_with = "some_within::<_, 100, 600_000>")]
     pub session_timeout_ms: Option<u32>,
-    /// Set by `janus lab run --secure`.
+    /// The TLS and SASL files, set by `janus lab run --secure`.
     #[serde(skip)]
     pub security: Option<cluster::secure::SecurityFiles>,
 }
 
-/// Upper bounds on the gaps. Lost, duplicated, reordered and phantom records always fail a run.
+/// Upper bounds on stalls and latency. Lost, reordered and phantom records always fail a run, and
+/// so do duplicates unless `load.guarantee` allows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
@@ -183,7 +184,7 @@ impl Default for Cluster {
 }
 
 impl Experiment {
-    /// Checks the settings that depend on each other. An error has the key that is wrong, and the reason.
+    /// Validates settings that depend on each other. An error holds the invalid key and the reason.
     fn validate(&mut self) -> Result<(), (String, String)> {
         let Cluster { set, session_timeout_ms, .. } = &self.cluster;
         for key in ["broker.session.timeout.ms", "zookeeper.session.timeout.ms"] {
@@ -215,7 +216,7 @@ impl Experiment {
         self.seed.wrapping_mul(1_000_003).wrapping_add(repeat.into())
     }
 
-    /// When the last fault is over, in seconds after the first moment of the timeline.
+    /// The latest end of any fault, in seconds after the load has become steady.
     pub fn seconds(&self, session_ms: u32) -> f64 {
         let end = |it: &Fault| it.at_s + it.spread_s + it.lasts.seconds(session_ms);
         let ends = self.faults.iter().map(end);
@@ -260,7 +261,7 @@ impl Experiment {
         self.faults.iter().any(|it| matches!(it.act, Act::Clock { .. }))
     }
 
-    /// Whether it cannot run with the lab's own workload.
+    /// Whether the experiment requires a user application instead of the built-in workload.
     pub fn needs_application(&self) -> bool {
         let needs = |it: &Fault| {
             matches!(it.act, Act::LoseResponse(_))
@@ -274,7 +275,7 @@ impl Experiment {
         self.faults.iter().any(|fault| fault.act.is_of_the_disk())
     }
 
-    /// Whether it moves the cluster to its other mode.
+    /// Whether a fault switches the cluster between ZooKeeper mode and raft mode.
     pub fn switches_the_mode(&self) -> bool {
         self.faults.iter().any(|fault| fault.act == Act::Switch)
     }

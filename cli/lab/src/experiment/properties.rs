@@ -11,12 +11,12 @@ use toml::Value;
 pub struct Properties(pub BTreeMap<String, String>);
 
 impl Properties {
-    /// The properties as pairs.
     pub fn pairs(&self) -> Vec<(String, String)> {
         self.0.clone().into_iter().collect()
     }
 
-    /// TOML reads `a.b = 1` as a table `a` with the key `b`.
+    /// Flattens nested tables into dotted names, because TOML reads `a.b = 1` as a table `a` with
+    /// the key `b`.
     fn flatten(&mut self, prefix: &str, table: toml::Table) -> Result<(), String> {
         for (key, value) in table {
             let key = format!("{prefix}{key}");
@@ -50,7 +50,7 @@ impl<'de> Deserialize<'de> for Properties {
     }
 }
 
-/// A string, number or boolean as a properties file has it.
+/// Formats a TOML string, number or boolean as a property value.
 pub(super) fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),

@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::properties::scalar;
 
-/// A plot cannot show more.
+/// The maximum number of values in a sweep. More would not fit in a plot.
 const VALUES_MAX: usize = 20;
 
 /// The `[sweep]` section.
@@ -13,10 +13,10 @@ const VALUES_MAX: usize = 20;
 pub struct Sweep {
     /// The key of the setting, such as `load.acks`.
     pub setting: String,
-    /// Its values, in the order in which they are run.
+    /// The values of the setting, in execution order.
     #[serde(deserialize_with = "values")]
     pub values: Vec<String>,
-    /// What to plot. Empty: the gap that the experiment measures.
+    /// The metrics to plot. If empty, the outage is plotted, and lost records if there are any.
     #[serde(default)]
     pub plot: Vec<Metric>,
 }
@@ -25,13 +25,13 @@ pub struct Sweep {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Metric {
-    /// The gap that the fault caused.
+    /// The duration of the client stall that the fault caused.
     Outage,
-    /// The longest write gap.
+    /// The longest time in which a partition acknowledged no write.
     WriteGap,
-    /// The longest read gap.
+    /// The longest time in which a consumer received nothing from a partition.
     ReadGap,
-    /// The longest admin gap.
+    /// The longest time without a successful admin request.
     AdminGap,
     /// From the end of the last fault until the cluster was healthy.
     Recovery,

@@ -1,4 +1,4 @@
-//! Files as people write them, overrides and sweeps.
+//! Tests of experiment parsing: syntax variants, overrides and sweeps.
 
 use super::*;
 

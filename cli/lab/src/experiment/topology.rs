@@ -12,11 +12,11 @@ use super::file::one_or_more;
 const DELAY_MAX_MS: u32 = 10_000;
 const FIRST_CONTROLLER: i32 = 101;
 
-/// Without regions, all servers are in one place.
+/// The simulated regions of a cluster. Without regions, no latency is added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Topology {
-    /// The servers of each role are placed in these in turn.
+    /// The region names. The servers of each role are assigned to them round-robin.
     #[serde(deserialize_with = "one_or_more")]
     pub regions: Vec<String>,
     /// The one-way latency between two different regions.
@@ -95,7 +95,8 @@ impl Topology {
         self.regions.iter().map(line).collect()
     }
 
-    /// `used` are the regions that other sections name. An error has the wrong key and the reason.
+    /// Validates the section, and the regions `used` by other sections. An error holds the invalid
+    /// key and the reason.
     pub(super) fn validate<'a>(
         &'a self,
         used: impl Iterator<Item = &'a str>,

@@ -20,18 +20,19 @@ pub(super) fn is_secret(key: &str) -> bool {
     [".password", ".secret", ".key.pem", ".oauthbearer.config"].iter().any(|it| key.ends_with(it))
 }
 
-/// The client properties that an experiment starts from.
+/// The preset of client properties, which explicit properties override.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
     /// librdkafka's timeouts and backoffs, as in an application that sets none.
     Default,
-    /// Short timeouts and backoffs, so that a gap measures the cluster.
+    /// Short timeouts and backoffs, so that a stall reflects the cluster's recovery rather than the
+    /// client's.
     #[default]
     Tuned,
 }
 
-/// What the application behind the workload requires.
+/// The delivery guarantee that a run must meet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Guarantee {
@@ -42,11 +43,11 @@ pub enum Guarantee {
     AtLeastOnce,
 }
 
-/// What clients do. Producers send on a fixed schedule.
+/// The client workload. Producers send on a fixed schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Load {
-    /// Of the test topic.
+    /// The partition count of the test topic.
     #[serde(deserialize_with = "within::<_, 1, 1000>")]
     pub partitions: u32,
     /// `None` for 3, or for the number of brokers if that is lower.
@@ -55,7 +56,7 @@ pub struct Load {
     /// Records per second per partition.
     #[serde(deserialize_with = "within::<_, 1, 100_000>")]
     pub rate: u32,
-    /// Of one record.
+    /// The size of each record's value.
     #[serde(deserialize_with = "within::<_, 32, 1_000_000>")]
     pub bytes: u32,
     /// Consumers that read every partition.
@@ -67,13 +68,13 @@ pub struct Load {
     /// The interval at which each producer ends a transaction. 0: producers are not transactional.
     #[serde(deserialize_with = "within::<_, 0, 10_000>")]
     pub transaction_ms: u32,
-    /// `None` for all.
+    /// The producers' `acks`. `None` means `all`.
     pub acks: Option<Acks>,
-    /// `None`: enabled if `acks` allows it.
+    /// The producers' `enable.idempotence`. If `None`, it is enabled when `acks=all`.
     pub idempotence: Option<bool>,
     /// Whether duplicates fail a run.
     pub guarantee: Guarantee,
-    /// The base of the client properties.
+    /// The preset of client properties, which explicit properties override.
     pub profile: Profile,
     /// The configuration of the test topic.
     pub topic: Properties,

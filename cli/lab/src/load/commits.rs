@@ -13,7 +13,7 @@ use crate::publisher::lock;
 
 pub(super) struct OrderedCommits {
     interval: Duration,
-    /// Locked while a periodic commit is in flight.
+    /// Suspends periodic commits during a revocation. Locked while a periodic commit is in flight.
     is_revoking: Mutex<bool>,
 }
 
@@ -53,6 +53,6 @@ impl OrderedCommits {
 }
 
 fn commit(consumer: &BaseConsumer<impl ConsumerContext>) {
-    // The next commit replaces one that failed.
+    // Ignore errors: the next commit supersedes a failed one.
     consumer.commit_consumer_state(CommitMode::Sync).ok();
 }

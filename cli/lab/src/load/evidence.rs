@@ -15,7 +15,7 @@ use super::retention::Retention;
 pub(super) struct SendLog {
     pub outcomes: Vec<SendOutcome>,
     pub acknowledged: u64,
-    /// Why the first record that failed did so.
+    /// The error of the first failed delivery.
     pub first_error: Option<String>,
     pub connection_errors: Vec<(u64, String)>,
     pub acknowledgements: Vec<Acknowledgement>,
@@ -23,14 +23,12 @@ pub(super) struct SendLog {
     pub transactions: Vec<Operation>,
 }
 
-/// When a record was due, and when it was acknowledged, in microseconds of the run.
+/// A record's scheduled send time and acknowledgement time, in microseconds since the run started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acknowledgement {
-    /// The record's value.
     pub value: u64,
-    /// Its partition.
     pub partition: i32,
-    /// When it was due.
+    /// The record's scheduled send time.
     pub due_us: u64,
     /// When the producer received the acknowledgement.
     pub at_us: u64,
@@ -71,7 +69,8 @@ pub(super) fn acknowledged_ends(run: &Run) -> BTreeMap<i32, i64> {
     ends
 }
 
-/// Lowers each partition's log start offset to the first acknowledged record that retention had to keep.
+/// Caps each log start offset at the first acknowledged record that retention had to keep, so that
+/// a premature deletion counts as a loss.
 pub(super) fn limit_log_starts(
     run: &Run,
     retention: Retention,
@@ -125,12 +124,12 @@ pub(super) struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
-    /// Records handed to the client.
+    /// The number of records passed to the producers.
     pub(super) fn sent(&self) -> u64 {
         self.run.sends.iter().map(|log| lock(log).outcomes.len() as u64).sum()
     }
 
-    /// One process per producer and reader; the keys are the partitions in order.
+    /// Builds the history, with one process ID per client and the partition indexes as keys.
     pub(super) fn into_history(self) -> History {
         let mut history = History::new();
         for partition in 0..self.run.partitions {

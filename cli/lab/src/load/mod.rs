@@ -1,4 +1,5 @@
-//! A workload that records its full history: paced producers, live readers, a consumer group, and a final read.
+//! A workload that records its full history: paced producers, live readers, a consumer group, and a
+//! final read.
 //!
 //! ```no_run
 //! # async fn example() -> anyhow::Result<()> {
@@ -12,8 +13,8 @@
 //! ```
 //!
 //! Every value is unique and numbered by its producer. The load stops by itself after
-//! `records_max` records, which bounds its memory: 40 bytes for each record sent, 16 for each record
-//! read, by each reader.
+//! `records_max` records, which bounds its memory: 40 bytes for each record sent, 16 for each
+//! record read, by each reader.
 
 mod commits;
 mod evidence;
@@ -51,7 +52,7 @@ use transactional::TransactionalTask;
 
 /// The warm-up fails after this timeout if the producers got errors and no acknowledgement.
 const REJECTION_TIMEOUT_US: u64 = 10_000_000;
-/// The most records that one load sends: they take 500 MB.
+/// The maximum number of records per workload. Their history takes about 500 MB.
 pub const RECORDS_MAX: u64 = 5_000_000;
 
 /// The workload's configuration. [`LoadOptions::new`] gives small defaults.
@@ -61,17 +62,17 @@ pub struct LoadOptions {
     pub bootstrap: Bootstrap,
     /// The topic; created if it is not there.
     pub topic: String,
-    /// Partitions to create it with.
+    /// The partition count, if the topic has to be created.
     pub partitions: i32,
-    /// Replicas to create it with; None for 3, or fewer on fewer brokers.
+    /// The replication factor of a new topic. `None` means 3, capped at the number of brokers.
     pub replication_factor: Option<i32>,
-    /// Topic configuration to create it with.
+    /// The topic configs, if the topic has to be created.
     pub topic_config: Settings,
-    /// Records a second, over all producers.
+    /// Records per second, across all producers.
     pub rate: u32,
     /// Bytes of a record's value, at least [`HEADER_BYTES`].
     pub value_bytes: usize,
-    /// Idempotent producers.
+    /// The number of producers.
     pub producers: usize,
     /// Makes the producers transactional: each ends a transaction at this interval.
     pub transaction_interval: Option<Duration>,
@@ -85,16 +86,17 @@ pub struct LoadOptions {
     pub producer: Settings,
     /// Overrides for live readers and members. The final read does not use them.
     pub consumer: Settings,
-    /// The load stops sending after so many records.
+    /// The workload stops after sending this many records.
     pub records_max: u64,
     /// How long a record may take to be acknowledged before its outcome counts as unknown.
     pub delivery_timeout_ms: u32,
-    /// How long readers may take to come to the end after the load has stopped.
+    /// How long consumers may take to reach the log end after the producers have stopped.
     pub final_read_timeout_ms: u32,
 }
 
 impl LoadOptions {
-    /// 1000 records of 100 bytes a second, two producers, one reader, a group of two.
+    /// The defaults: 1000 records of 100 bytes per second, two producers, one standalone consumer
+    /// and two group members.
     pub fn new(bootstrap: &Bootstrap, topic: &str) -> LoadOptions {
         LoadOptions {
             bootstrap: bootstrap.clone(),
@@ -118,7 +120,7 @@ impl LoadOptions {
     }
 }
 
-/// A load that runs. Its clients stop when it is dropped.
+/// A running workload. Dropping it stops its clients.
 pub struct Load {
     options: LoadOptions,
     run: Run,
@@ -126,7 +128,7 @@ pub struct Load {
     producers: Vec<JoinHandle<anyhow::Result<()>>>,
     readers: Vec<JoinHandle<anyhow::Result<ReadLog>>>,
     retention: Retention,
-    /// Earlier rebalances belong to the warm-up.
+    /// The end of the warm-up. Earlier rebalances are not counted.
     steady_since: Instant,
     _clients: StopWhenDropped,
 }
@@ -142,7 +144,7 @@ impl Drop for StopWhenDropped {
     }
 }
 
-/// What all parts of a running load share.
+/// State shared by the producers and consumers of a workload.
 #[derive(Clone)]
 struct Run {
     id: u64,
@@ -150,7 +152,7 @@ struct Run {
     partitions: i32,
     write_gaps: SharedGaps,
     read_gaps: SharedGaps,
-    /// `None` without a group.
+    /// The stalls of the consumer group. `None` without a group.
     group_gaps: Option<SharedGaps>,
     /// The consumers that have received a record since their assignment last changed.
     reading: Arc<Mutex<BTreeSet<u32>>>,
@@ -159,7 +161,7 @@ struct Run {
     group_positions: Arc<Mutex<BTreeMap<i32, i64>>>,
     stop_sending: Arc<AtomicBool>,
     stop_reading: Arc<AtomicBool>,
-    /// Tells clients to stop waiting, because the load was dropped or its topic is gone.
+    /// Tells clients to stop waiting, because the `Load` was dropped or its topic no longer exists.
     abandoned: Arc<AtomicBool>,
 }
 
@@ -169,20 +171,21 @@ impl Run {
     }
 }
 
-/// The final results of a load.
+/// The final results of a workload.
 #[derive(Debug, Serialize)]
 pub struct LoadReport {
     /// The checker's verdict.
     pub verdict: Verdict,
-    /// Records handed to the client.
+    /// The number of records passed to the producers.
     pub sent: u64,
     /// True if the load stopped early because of `records_max`.
     pub cut_off: bool,
-    /// Write gaps: of the warm-up, of the steady time after it, then one per fault.
+    /// The longest write stall of each phase: warm-up, steady state, then one phase per fault.
     pub write_gaps: Vec<PhaseGap>,
-    /// The same for the first live reader: from the time a record was due to its arrival.
+    /// The longest read stall of each phase, from a record's scheduled send time until the first
+    /// standalone consumer received it.
     pub read_gaps: Vec<PhaseGap>,
-    /// The same for the first delivery to any member of the group. Empty without a group.
+    /// Like `read_gaps`, until the first delivery to any group member. Empty without a group.
     pub group_gaps: Vec<PhaseGap>,
     /// The most rebalances that a member took part in after the warm-up.
     pub rebalances: u64,
@@ -192,11 +195,12 @@ pub struct LoadReport {
     pub of_other_runs: u64,
     /// Whether everything was read back to its end.
     pub final_read_complete: bool,
-    /// One line for each producer that the client library ended with an error that Kafka calls fatal.
+    /// One error message for each producer that stopped with a fatal error.
     pub stopped: Vec<String>,
-    /// Why records could not be read back to the end, or why a consumer stopped early. Empty: all were read.
+    /// Why records could not be read back to the end, or why a consumer stopped early. Empty: all
+    /// were read.
     pub remarks: Vec<String>,
-    /// The settings of the clients, which every gap depends on.
+    /// The client settings, which affect every measured stall.
     pub client: Settings,
     /// Every acknowledgement, in the order of its arrival.
     #[serde(skip)]
@@ -204,7 +208,7 @@ pub struct LoadReport {
     /// The producers' timeouts and connection failures, with their times.
     #[serde(skip)]
     pub producer_errors: Vec<(u64, String)>,
-    /// The evidence.
+    /// The client operations that the checker verified.
     #[serde(skip)]
     pub history: History,
 }
@@ -335,7 +339,7 @@ impl Load {
         Ok(())
     }
 
-    /// Records that this retention deletes do not count as lost.
+    /// Sets the topic's retention, so that the records it may delete do not count as lost.
     pub(crate) fn permit_deletion(&mut self, retention: Retention) {
         self.retention = retention;
     }
@@ -345,34 +349,35 @@ impl Load {
         self.run.clock
     }
 
-    /// A fault happens now: gaps are counted for it from here to the next mark.
+    /// Starts a new measurement phase. Stalls are attributed to this fault until the next call.
     pub fn mark_fault(&self, name: &str) {
         let now_us = self.run.clock.now_us();
         lock(&self.run.write_gaps).mark(name, now_us);
         self.run.consumer_gaps().for_each(|it| lock(it).mark(name, now_us));
     }
 
-    /// The measurements of write gaps, read gaps and group gaps.
+    /// The stall trackers of the producers, the first standalone consumer and the consumer group.
     pub(crate) fn gaps(&self) -> (SharedGaps, SharedGaps, Option<SharedGaps>) {
         (self.run.write_gaps.clone(), self.run.read_gaps.clone(), self.run.group_gaps.clone())
     }
 
-    /// The cluster no longer has the topic. Clients stop waiting for it, and the final read is empty.
+    /// The cluster no longer has the topic. Clients stop waiting for it, and the final read is
+    /// empty.
     pub(crate) fn topic_is_gone(&self) {
         self.run.abandoned.store(true, Ordering::Relaxed);
     }
 
-    /// The write gap since the last mark, in milliseconds, including an ongoing stall.
+    /// The longest write stall since the last `mark_fault`, including an ongoing one.
     pub fn write_gap_ms(&self) -> u64 {
         lock(&self.run.write_gaps).current_ms(self.run.clock.now_us())
     }
 
-    /// Whether every partition has acknowledged a record since the last mark.
+    /// Whether every partition has acknowledged a record since the last `mark_fault`.
     pub fn all_answered(&self) -> bool {
         lock(&self.run.write_gaps).all_answered()
     }
 
-    /// How long the oldest record that is not acknowledged yet has been due, in milliseconds.
+    /// The time since the oldest unacknowledged record was scheduled, in milliseconds.
     pub fn backlog_ms(&self) -> u64 {
         lock(&self.run.write_gaps).backlog_ms(self.run.clock.now_us())
     }
@@ -382,7 +387,8 @@ impl Load {
         self.run.sends.iter().map(|log| lock(log).acknowledged).sum()
     }
 
-    /// Stops the producers, waits for pending deliveries, reads the topic to its end and runs the checker.
+    /// Stops the producers, waits for pending deliveries, reads the topic to its end and runs the
+    /// checker.
     pub async fn stop_and_check(self) -> anyhow::Result<LoadReport> {
         let Load {
             options,
@@ -426,7 +432,8 @@ impl Load {
 
         let (mut final_log, end) = final_read(&options, &run, &first_offsets, retention).await?;
         let final_read = match &end {
-            // A hanging transaction hides the records behind it. They are not lost.
+            // A hanging transaction blocks `read_committed` reads of later records. They are not
+            // lost.
             ReadEnd::Complete if settled.iter().any(transactional::hangs) => FinalRead::Partial,
             ReadEnd::Complete => FinalRead::Complete,
             ReadEnd::Partial { partitions, last_error } => {
@@ -496,7 +503,8 @@ async fn final_read(
     let topic = options.topic.clone();
     let limit = Duration::from_millis(u64::from(options.final_read_timeout_ms));
     let mut log = ReadLog::new(Role::Final, run);
-    // The checker treats the history's last reader as the final read, so log this one even if it reads nothing.
+    // The checker treats the history's last reader as the final read, so log this one even if it
+    // reads nothing.
     log.push(Action::Assign(first_offsets.keys().map(|partition| *partition as Key).collect()));
     if run.abandoned.load(Ordering::Relaxed) {
         return Ok((log, ReadEnd::Complete));

@@ -1,16 +1,17 @@
-//! The workload's record format: run ID, producer and sequence number, intended send time, and verifiable padding.
+//! The workload's record format: run ID, producer and sequence number, intended send time, and
+//! verifiable padding.
 
 use history::Value;
 
-/// Magic, run, value, due time: eight bytes each.
+/// The header has four 8-byte fields: magic, run ID, value and intended send time.
 pub const HEADER_BYTES: usize = 32;
 
 const MAGIC: [u8; 8] = *b"janusLAB";
 
-/// Values of two producers lie this far apart.
+/// The size of each producer's range of record values.
 const PRODUCER_STEP: u64 = 1_000_000_000_000;
 
-/// No value of a producer reaches this.
+/// The exclusive upper bound on produced values. Unrecognized records map to values from here on.
 const VALUE_MAX: u64 = 1 << 62;
 
 /// A decoded record.
@@ -24,7 +25,7 @@ pub(super) enum Payload {
     Foreign { value: Value },
 }
 
-/// The value of a producer's record; reads well in decimal.
+/// Combines a producer index and a sequence number, so that both are legible in decimal.
 pub(super) fn value_of(producer: usize, sequence: u64) -> Value {
     producer as u64 * PRODUCER_STEP + sequence
 }
@@ -68,7 +69,7 @@ pub(super) fn decode(bytes: &[u8], run: u64) -> Payload {
     if whole { Payload::Ours { value, intended_us } } else { foreign }
 }
 
-/// Bytes that depend on the value and do not compress to nothing (xorshift).
+/// Emits pseudo-random padding (xorshift, seeded by `value`), which resists compression.
 fn padding(value: Value, length: usize, mut emit: impl FnMut(&[u8])) {
     let mut state = value.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut left = length;

@@ -1,4 +1,4 @@
-//! Readers of the load: each notes what it was given, in the order it was given.
+//! The workload's consumers. Each logs the records that it receives, in delivery order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -19,25 +19,25 @@ use super::payload::{Payload, decode};
 use super::settings::{self, AUTO_COMMIT, COMMIT_INTERVAL};
 use super::{LoadOptions, Run, evidence};
 
-/// Records of one poll operation at most; more are the next one's.
+/// The maximum number of records in one poll operation of the history.
 const OPERATION_RECORDS_MAX: usize = 1000;
 
 const FIRST_READER: u32 = 1000;
 const FIRST_MEMBER: u32 = 2000;
 const FINAL_READER: u32 = 3000;
 
-/// What kind of reader it is.
+/// How a consumer gets its partitions.
 #[derive(Debug, Clone)]
 pub(super) enum Role {
-    /// It reads all partitions from these offsets on.
+    /// A standalone consumer that reads all partitions from `first_offsets`.
     Reader { first_offsets: BTreeMap<i32, i64>, index: usize },
-    /// It reads what its group gives it.
+    /// A member of the consumer group.
     Member { index: usize },
-    /// It reads everything once at the end.
+    /// The consumer that reads the whole topic after the workload has stopped.
     Final,
 }
 
-/// What one reader noted down.
+/// The operations that one consumer recorded.
 #[derive(Debug)]
 pub(super) struct ReadLog {
     pub role: Role,
@@ -82,7 +82,7 @@ impl ReadLog {
         self.operations.push(Operation { process: self.process(), outcome: Outcome::Ok, action });
     }
 
-    /// Notes a record; returns when it was due, if it is one of this run.
+    /// Logs a consumed record. Returns its scheduled send time, if this run produced it.
     pub(super) fn record(&mut self, message: &BorrowedMessage<'_>) -> Option<u64> {
         {
             let mut positions = lock(&self.positions);
@@ -114,7 +114,7 @@ impl ReadLog {
         intended_us
     }
 
-    /// What was received since the last call becomes one operation.
+    /// Logs the records received since the last call as one poll operation.
     pub(super) fn end_operation(&mut self) {
         if self.polled > 0 {
             self.polled = 0;
@@ -123,7 +123,8 @@ impl ReadLog {
         }
     }
 
-    /// Whether the group has been at this offset before, so that the record is no progress.
+    /// Whether the group has already consumed this offset or a later one, so that the record does
+    /// not count as progress.
     fn is_redelivery(&self, message: &BorrowedMessage<'_>) -> bool {
         matches!(self.role, Role::Member { .. })
             && lock(&self.positions)
@@ -138,7 +139,7 @@ impl ReadLog {
     }
 }
 
-/// Tells the reader what its group gave it or took from it.
+/// A rebalance listener that tracks the partitions assigned to a consumer.
 #[derive(Default)]
 struct Assignments {
     assigned: Mutex<BTreeSet<Key>>,
@@ -181,7 +182,7 @@ pub(super) struct ReaderTask {
     log: ReadLog,
     run: Run,
     finish_timeout: Duration,
-    /// Whether it has received a record since its assignment last changed.
+    /// Whether the consumer has received a record since its assignment last changed.
     is_reading: bool,
 }
 
@@ -223,12 +224,14 @@ impl ReaderTask {
         Ok(ReaderTask { consumer: Arc::new(consumer), log, run, finish_timeout, is_reading: false })
     }
 
-    /// Reads until the load has stopped and everything acknowledged has come, or time is over.
+    /// Consumes until the workload has stopped and all acknowledged records have arrived, or
+    /// `finish_timeout` expires.
     pub(super) fn run(self) -> anyhow::Result<ReadLog> {
         let consumer = &*self.consumer.clone();
         std::thread::scope(|scope| {
             let (_running, stop) = mpsc::channel();
-            // A commit waits for the coordinator, which must not delay reads.
+            // Commit on a separate thread, so that waiting for the coordinator does not delay
+            // reads.
             if let Some(commits) = &consumer.context().commits {
                 scope.spawn(move || commits.repeat(consumer, &stop));
             }
@@ -266,7 +269,7 @@ impl ReaderTask {
         Ok(self.log)
     }
 
-    /// One wait for records, then all that are at hand.
+    /// Waits up to 100 ms for a record, then drains all buffered records.
     fn poll(&mut self) -> Result<(), rdkafka::error::KafkaError> {
         let gaps = match self.log.role {
             Role::Reader { index: 0, .. } => Some(&self.run.read_gaps),

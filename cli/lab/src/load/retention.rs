@@ -1,4 +1,4 @@
-//! Tells deletion by retention from loss.
+//! Distinguishes records that retention deleted from lost records.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,14 @@ pub(crate) struct Retention {
     bytes: Option<u64>,
 }
 
-/// An upper bound of what a record takes in a log beyond its value, if it has a batch and a transaction marker of its own.
+/// The maximum log overhead per record, assuming that each has its own batch and transaction
+/// marker.
 const RECORD_OVERHEAD_BYTES: u64 = 160;
 
 impl Retention {
     pub(crate) const KEYS: [&str; 2] = ["retention.ms", "retention.bytes"];
 
-    /// From the configuration that the cluster reports for the topic.
+    /// Parses `retention.ms` and `retention.bytes` from the topic's reported configuration.
     pub(crate) fn of(config: &BTreeMap<String, String>) -> Self {
         let [ms, bytes] = Self::KEYS.map(|key| config.get(key)?.parse().ok());
         Self { ms, bytes }
@@ -30,7 +31,8 @@ impl Retention {
         self.ms.is_some_and(|ms| ms <= age_us / 1000)
     }
 
-    /// Whether a record must still exist, given its age and the number and size of those behind it.
+    /// Whether retention must keep a record, given its age and the number and size of later
+    /// records.
     pub(super) fn keeps(self, age_us: u64, later_records: u64, value_bytes: usize) -> bool {
         let later_bytes = later_records * (value_bytes as u64 + RECORD_OVERHEAD_BYTES);
         !self.has_expired(age_us) && self.bytes.is_none_or(|bytes| later_bytes < bytes)

@@ -9,7 +9,8 @@ pub(super) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const AUTO_COMMIT: &str = "enable.auto.commit";
 pub(super) const COMMIT_INTERVAL: &str = "auto.commit.interval.ms";
 
-/// All properties of a producer except addresses, credentials and ids. A later entry overrides an earlier one.
+/// All properties of a producer except addresses, credentials and ids. A later entry overrides an
+/// earlier one.
 pub(crate) fn of_producers(options: &LoadOptions) -> Settings {
     let (timeout, timeout_ms) = match options.transaction_interval {
         Some(_) => ("transaction.timeout.ms", TRANSACTION_TIMEOUT.as_millis().to_string()),

@@ -1,7 +1,9 @@
-//! A transactional producer of the workload. Each transaction holds the records that became due since the last one.
+//! A transactional producer of the workload. Each transaction holds the records that became due
+//! since the last one.
 //!
-//! A record counts as acknowledged when its transaction has committed. After any error the producer is replaced, as a
-//! restarted application would do, and the new one makes the coordinator complete or abort the open transaction.
+//! A record counts as acknowledged when its transaction has committed. After any error the producer
+//! is replaced, as a restarted application would do, and the new one makes the coordinator complete
+//! or abort the open transaction.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -19,7 +21,7 @@ use crate::client;
 use crate::publisher::{Schedule, lock};
 use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 
-/// Of one blocking call, so that an interrupted run exits soon.
+/// The timeout of one blocking librdkafka call. It is short, so that an interrupted run exits soon.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const ABORT_ONE_IN: u32 = 5;
@@ -213,7 +215,8 @@ fn create(options: &LoadOptions, index: usize) -> anyhow::Result<FutureProducer>
     config.create().context("cannot create a Kafka producer")
 }
 
-/// Waits until no transaction is open, or all have timed out. Returns an [`Action::Settled`] for each partition.
+/// Waits until no transaction is open, or all have timed out. Returns an [`Action::Settled`] for
+/// each partition.
 pub(super) async fn settle(options: &LoadOptions, partitions: i32) -> anyhow::Result<Vec<Action>> {
     let deadline = Instant::now()
         + TRANSACTION_TIMEOUT

@@ -17,7 +17,8 @@ use crate::experiment::{Experiment, Limits};
 use crate::run::Plan;
 use crate::run::application::ApplicationRun;
 
-/// The field names are stable, because scripts read them.
+/// The report of an experiment with a user application. The field names are stable, because scripts
+/// read them.
 #[derive(Debug, Clone, Serialize)]
 pub struct ApplicationReport {
     /// The experiment's name.
@@ -32,7 +33,7 @@ pub struct ApplicationReport {
     pub interrupted: bool,
     /// The limits that applied.
     pub limits: Limits,
-    /// What the wire cannot show.
+    /// Caveats: what this run did not test or could not observe.
     pub not_shown: Vec<NotShown>,
     /// The command that reproduces the run.
     pub command: String,

@@ -21,14 +21,14 @@ pub struct Campaign {
 }
 
 impl Report {
-    /// How many repeats every system has done at least.
+    /// The lowest number of completed repeats among the systems.
     pub fn repeats(&self) -> usize {
         let of = |system: &SystemReport| self.runs.iter().filter(|run| run.is_of(system)).count();
         self.systems.iter().map(of).min().unwrap_or(0)
     }
 }
 
-/// The table as Markdown, with what did not pass below it.
+/// Renders the summary as a Markdown table, followed by the repeats that did not pass.
 pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     let runs = || campaigns.iter().flat_map(|it| &it.report.runs);
     let passed = runs().filter(|run| run.verdict == Judgement::Pass).count();
@@ -96,7 +96,7 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     text
 }
 
-/// Two cells: the median and the worst.
+/// Formats the median and the maximum as two Markdown table cells.
 fn gap(values: &[f64]) -> String {
     match median(values) {
         Some(middle) => format!("{middle:.0} ms | {:.0} ms", worst(values)),

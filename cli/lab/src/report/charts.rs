@@ -1,8 +1,8 @@
 //! Charts as inline SVG.
 //!
-//! The svg element is the plot area itself: x in per cent, y in pixels, so that type and marks keep their
-//! size at every width and no script is needed. Lines and areas, which cannot take per cent, stand in a
-//! nested svg that stretches (strokes do not: vector-effect).
+//! The `svg` element is the plot area, with x in percent and y in pixels, so that text and markers
+//! keep their size at any width without a script. Paths cannot use percentages, so they are in a
+//! nested `svg` that stretches. `vector-effect` keeps their stroke width constant.
 
 use std::fmt::Write;
 
@@ -29,7 +29,7 @@ impl Scale {
         Self { from, to, log: true }
     }
 
-    /// Where a value lies, from 0 to 1.
+    /// The position of a value on the axis, from 0 to 1.
     pub(super) fn part(&self, value: f64) -> f64 {
         match self.log {
             true => (value.max(self.from) / self.from).ln() / (self.to / self.from).ln(),
@@ -37,7 +37,7 @@ impl Scale {
         }
     }
 
-    /// The same in per cent.
+    /// The position of a value on the axis, as an SVG percentage.
     pub(super) fn at(&self, value: f64) -> String {
         percent(self.part(value))
     }
@@ -47,7 +47,8 @@ impl Scale {
         percent((self.part(to) - self.part(from)).max(0.0))
     }
 
-    /// Round values with their labels; the last one carries the unit.
+    /// Axis ticks at round values, with labels. On a linear scale, only the last label has the
+    /// unit.
     pub(super) fn ticks_ms(&self) -> Vec<(f64, String)> {
         let values: Vec<f64> = match self.log {
             true => (0..10).map(|it| 10f64.powi(it)).filter(|it| self.holds(*it)).collect(),
@@ -73,7 +74,7 @@ impl Scale {
     }
 }
 
-/// 1, 2 or 5 times a power of ten.
+/// Rounds a tick interval up to 1, 2 or 5 times a power of ten.
 pub(super) fn round_step(about: f64) -> f64 {
     let power = 10f64.powf(about.max(1e-9).log10().floor());
     let factor = [1.0, 2.0, 5.0, 10.0].into_iter().find(|factor| factor * power >= about);
@@ -84,7 +85,7 @@ pub(super) fn percent(part: f64) -> String {
     format!("{}%", number(100.0 * part, 2))
 }
 
-/// Without zeros at the end.
+/// Formats a number with up to `digits` decimals and no trailing zeros.
 pub(super) fn number(value: f64, digits: usize) -> String {
     let text = format!("{value:.digits$}");
     match text.contains('.') {
@@ -93,7 +94,7 @@ pub(super) fn number(value: f64, digits: usize) -> String {
     }
 }
 
-/// A duration as people write it: three figures at most, milliseconds below a second.
+/// Formats a duration for display: rounded, in milliseconds below one second and in seconds above.
 pub(super) fn ms(value: f64) -> String {
     match value {
         9950.0.. => format!("{}{NO_BREAK}s", number(value / 1000.0, 1)),
@@ -107,12 +108,12 @@ pub(super) fn megabytes(value: f64) -> String {
     format!("{}{NO_BREAK}MB", thousands(value.round() as u64))
 }
 
-/// Several pieces of markup as one.
+/// Concatenates markup fragments.
 pub(super) fn all(parts: impl IntoIterator<Item = Markup>) -> Markup {
     html! { @for part in parts { (part) } }
 }
 
-/// Text at a place; `dx` moves it by pixels.
+/// An SVG text element at (`x`, `y`), shifted horizontally by `dx` pixels.
 pub(super) fn text(x: &str, y: f64, content: impl Render, classes: &str, dx: i32) -> Markup {
     let class = Some(classes).filter(|it| !it.is_empty());
     html! { text x=(x) y=(number(y, 1)) dx=[(dx != 0).then_some(dx)] class=[class] { (content) } }
@@ -143,7 +144,7 @@ pub(super) fn bar(x: &str, width: &str, y: f64, height: f64, classes: &str, tip:
 /// The attributes of a plot that shows one system.
 pub(super) struct OfSystem<'a> {
     pub style: &'a str,
-    /// The values that the script shows under the pointer.
+    /// The key of the data series that `page.js` shows in tooltips.
     pub series: Option<String>,
 }
 
@@ -165,7 +166,7 @@ pub(super) fn plot(
     }
 }
 
-/// Paths in a box of 1000 units that is as wide as the plot.
+/// Wraps paths in an SVG whose x range of 0 to 1000 stretches to the plot's width.
 pub(super) fn stretch(height: f64, paths: Markup) -> Markup {
     let height = number(height, 1);
     html! {
@@ -173,7 +174,8 @@ pub(super) fn stretch(height: f64, paths: Markup) -> Markup {
     }
 }
 
-/// One series, broken where a value is missing; `area` fills it down to the base, for what is counted.
+/// Draws a series as a line, with breaks at missing values. `area` also fills the area below it,
+/// which suits counts.
 pub(super) fn line(points: &[(f64, Option<f64>)], scale: Scale, height: f64, area: bool) -> Markup {
     let (mut stroke, mut fill) = (String::new(), String::new());
     for part in points.split(|(_, y)| y.is_none()).filter(|part| !part.is_empty()) {

@@ -1,4 +1,5 @@
-//! From the results of all repeats to the document that the page, the table and `-o json` show.
+//! Aggregates all repeats into the report data behind the HTML page, the terminal table and
+//! `-o json`.
 
 use std::path::PathBuf;
 
@@ -21,37 +22,37 @@ use history::Judgement;
 pub struct Report {
     /// The experiment's name.
     pub experiment: String,
-    /// What happened, in a few words.
+    /// A short description of the experiment.
     pub about: String,
-    /// Of all repeats together.
+    /// The combined verdict of all repeats.
     pub verdict: Judgement,
-    /// One for each repeat, in the order in which they were run.
+    /// The result of each repeat, in execution order.
     pub runs: Vec<Run>,
-    /// The page that shows all this.
+    /// The path of the HTML report.
     pub report: PathBuf,
     /// The seed of all random choices.
     pub seed: u64,
-    /// The kind of gap by which systems are compared.
+    /// The kind of unavailability by which systems are compared.
     pub measure: Measure,
     /// The failure detection timeouts.
     pub timeouts: Timeouts,
-    /// The experiment's upper bounds on the gaps.
+    /// The experiment's upper bounds on stalls and latency.
     pub limits: Limits,
-    /// One for each system, in the order in which they were asked for.
+    /// The aggregated results of each system, starting with Janus's two modes.
     pub systems: Vec<SystemReport>,
     /// Records that violate a guarantee.
     pub offending: Vec<OffendingOf>,
     /// The events of the repeat with the most offending records.
     pub events: Vec<Event>,
-    /// Systems that could not take part, and what else is missing.
+    /// Caveats: skipped systems, and anything else that this run did not test.
     pub not_shown: Vec<NotShown>,
     /// Whether the run was interrupted.
     pub interrupted: bool,
     /// The start time, formatted for display.
     pub began: String,
-    /// How long it took.
+    /// The duration of the run.
     pub seconds: u64,
-    /// When its last repeat was over, in milliseconds since 1970.
+    /// When the last repeat ended, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub ended_ms: i64,
     /// The machine that it ran on.
@@ -81,21 +82,22 @@ fn always() -> bool {
 pub struct Run {
     /// `raft` or `zookeeper`; `null` for a system without modes.
     pub mode: Option<String>,
-    /// `janus`, or the name by which another system was asked for.
+    /// `janus`, or the ID of another system, such as `kafka-4.3`.
     pub system: String,
-    /// The id of its entry among the systems: `raft` where the cluster began in raft mode.
+    /// The ID of the matching `SystemReport`. For Janus, it is the cluster's initial mode, such as
+    /// `raft`.
     #[serde(default)]
     pub system_id: String,
-    /// Counted from 1.
+    /// The repeat number, starting at 1.
     pub repeat: u32,
     /// Identifies the build of the servers.
     #[serde(default)]
     pub build: String,
-    /// Of the run.
+    /// The random seed of the whole run.
     pub seed: u64,
-    /// Of this repeat.
+    /// The verdict of this repeat.
     pub verdict: Judgement,
-    /// Why it is not a pass.
+    /// Why the repeat did not pass.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
     /// The number of acknowledged records.
@@ -114,7 +116,8 @@ pub struct Run {
     /// The fields that were not observed, or only in part.
     #[serde(default)]
     pub unobserved: Unobserved,
-    /// The gap that the fault caused, of the kind that the experiment measures.
+    /// The duration of the stall that the fault caused, for the operations that the experiment
+    /// measures.
     #[serde(default)]
     pub outage_ms: Option<f64>,
     /// From the end of the last fault until every replica was in sync.
@@ -123,7 +126,7 @@ pub struct Run {
     /// How often a broker that had not failed lost its leadership.
     #[serde(default)]
     pub false_failovers: Option<u64>,
-    /// What the servers used.
+    /// The total resource usage of the servers.
     #[serde(default)]
     pub cost: Cost,
     /// The command that runs only this repeat, if it did not pass.
@@ -135,7 +138,8 @@ pub struct Run {
     /// Each kind of anomaly that was found, with its evidence.
     #[serde(default)]
     pub anomalies: Vec<Anomaly>,
-    /// The events that the outage waited for. `null` for a system without a flight recorder.
+    /// The chain of server events that determined the outage's duration. `null` for a system
+    /// without a flight recorder.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
     /// Latency percentiles during the faults.
@@ -149,48 +153,49 @@ pub struct Run {
 /// All measurements of one system. Lists have an entry for each conclusive repeat.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SystemReport {
-    /// `raft`, `zookeeper`, `kafka-4.3`.
+    /// The system's ID in file names and flags, such as `raft`, `zookeeper` or `kafka-4.3`.
     pub id: String,
     /// The display name.
     pub name: String,
-    /// In all repeats together.
+    /// The number of acknowledged records in all repeats.
     pub acknowledged: u64,
-    /// The longest write gap of each repeat.
+    /// The longest producer stall of each repeat.
     pub write_gap_ms: Vec<f64>,
-    /// The longest read gap of each repeat.
+    /// The longest consumer stall of each repeat.
     pub read_gap_ms: Vec<f64>,
-    /// The longest admin gap of each repeat.
+    /// The longest stall of admin requests in each repeat.
     pub admin_gap_ms: Vec<f64>,
     /// From the end of the fault until every replica was in sync.
     pub complete_ms: Vec<f64>,
-    /// The one repeat whose gap is the median.
+    /// The median repeat, ranked by longest stall.
     pub median: Option<MedianRepeat>,
-    /// Every partition over all repeats.
+    /// The write stalls of each partition, aggregated over the repeats.
     pub partitions: Vec<PartitionReport>,
-    /// The sum of all repeats.
+    /// The violation counts, summed over all repeats.
     pub checks: Checks,
     /// The checker's self-test in the first repeat.
     pub judge: Judge,
-    /// The number of repeats in which the checker detected deliberately removed records, and the number tested.
+    /// The number of repeats in which the checker detected deliberately removed records, and the
+    /// number tested.
     pub noticed: (usize, usize),
-    /// Of the median repeat.
+    /// The servers' resource usage in the median repeat.
     pub cost: Cost,
-    /// The gap that the fault caused in each repeat.
+    /// The duration of the fault-induced stall in each repeat.
     #[serde(default)]
     pub outage_ms: Vec<f64>,
     /// The fields that some repeat did not observe.
     #[serde(default)]
     pub unobserved: Unobserved,
-    /// What the cluster reported in the first repeat in which it did.
+    /// The cluster size and topic configuration, from the first repeat that could read them.
     #[serde(default)]
     pub setup: Setup,
     /// The broker session timeout that the lab or the cluster description set.
     #[serde(default)]
     pub session_ms: Option<u32>,
-    /// The longest group gap of each repeat.
+    /// The longest stall of the consumer group in each repeat.
     #[serde(default)]
     pub group_gap_ms: Vec<f64>,
-    /// The effective conditions. Earlier releases did not record them.
+    /// The effective faults, timeouts and settings. Earlier releases did not record them.
     #[serde(default)]
     pub conditions: Option<Conditions>,
     /// The first repeat that did not pass, or else the median one.
@@ -205,52 +210,52 @@ pub struct Replayed {
     pub repeat: u32,
     /// What each server did over time.
     pub replay: Replay,
-    /// The events that the outage waited for. `null` for a system without a flight recorder.
+    /// The chain of server events that determined the outage's duration. `null` for a system
+    /// without a flight recorder.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
 }
 
-/// The repeat with the median gap, which the report shows in detail.
+/// The median repeat, ranked by longest stall, which the report shows in detail.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MedianRepeat {
     /// The repeat's number.
     pub repeat: u32,
-    /// A description of its faults.
+    /// A description of the repeat's first fault.
     pub what: String,
     /// When the faults were healed.
     pub until_s: Option<f64>,
-    /// Its longest gap, of the kind that the experiment is about.
+    /// The repeat's longest stall of the operations that the experiment measures.
     pub gap_ms: f64,
-    /// How long before the fault that gap began.
+    /// How long before the fault the outage's stall began.
     pub before_ms: f64,
-    /// The rest of the gap, broken down by failover phase.
+    /// The duration of the outage after the fault, by failover phase.
     pub phases_ms: Phases,
     /// Throughput and latency over the whole repeat.
     pub timeline: Timeline,
     /// The acknowledgements around the fault.
     pub close_up: CloseUp,
-    /// The events that the outage waited for. `null` for a system without a flight recorder.
+    /// The chain of server events that determined the outage's duration. `null` for a system
+    /// without a flight recorder.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
 }
 
-/// One partition.
+/// The write stalls of one partition across repeats.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PartitionReport {
-    /// Its number.
+    /// The partition index.
     pub id: i32,
-    /// Whether a server that was hit led it in most repeats.
+    /// Whether a fault targeted the partition's leader in most repeats.
     pub led: bool,
-    /// Its longest write gap: the median repeat's, and the worst.
+    /// The median and maximum, across repeats, of the partition's longest write stall.
     pub gap_ms: MedianAndWorst,
 }
 
 /// The median and the maximum of a series.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct MedianAndWorst {
-    /// The median.
     pub median: f64,
-    /// The maximum.
     pub worst: f64,
 }
 
@@ -259,9 +264,7 @@ pub struct MedianAndWorst {
 pub struct OffendingOf {
     /// The system's id.
     pub system: String,
-    /// The repeat.
     pub repeat: u32,
-    /// The record.
     #[serde(flatten)]
     pub record: Offending,
 }
@@ -269,7 +272,7 @@ pub struct OffendingOf {
 /// Something that this run does not cover.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NotShown {
-    /// The subject.
+    /// The scenario or system that is not covered.
     pub what: String,
     /// Why it is not covered.
     pub why: String,
@@ -309,12 +312,12 @@ impl Report {
         self.systems.iter().find(|system| run.is_of(system)).map_or(&run.system, |it| &it.name)
     }
 
-    /// When it was, and how long it took.
+    /// Formats the run's start time and duration.
     pub(super) fn when(&self) -> String {
         super::page::when(&self.began, self.seconds)
     }
 
-    /// Puts all results together.
+    /// Aggregates the results of all repeats.
     pub fn new(plan: &Plan, results: &Results) -> Self {
         let experiment = &plan.experiment;
         let cycles = &results.cycles;
@@ -373,10 +376,10 @@ impl Report {
 }
 
 impl Run {
-    /// Whether it is a repeat with this system.
+    /// Whether this repeat ran on `system`.
     pub fn is_of(&self, system: &SystemReport) -> bool {
         match self.system_id.as_str() {
-            // An earlier version did not write it.
+            // Reports from earlier releases have no `system_id`.
             "" => *self.mode.as_ref().unwrap_or(&self.system) == system.id,
             id => id == system.id,
         }
@@ -416,7 +419,7 @@ impl Run {
 }
 
 impl SystemReport {
-    /// The gaps that an experiment is about.
+    /// The longest stall of each repeat, for the operations that `measure` selects.
     pub(super) fn gaps(&self, measure: Measure) -> &[f64] {
         match measure {
             Measure::Writes => &self.write_gap_ms,
@@ -426,7 +429,7 @@ impl SystemReport {
         }
     }
 
-    /// Aggregates the repeats of one system. Inconclusive repeats are excluded from the gaps.
+    /// Aggregates the repeats of one system. The stall statistics exclude inconclusive repeats.
     fn of(cycles: &[&Cycle], plan: &Plan) -> Self {
         let measure = plan.experiment.measure;
         let counted = cycles.iter().copied().filter(|cycle| cycle.verdict != Judgement::Unknown);
@@ -513,7 +516,7 @@ impl Cycle {
 }
 
 impl Cost {
-    /// What all servers used.
+    /// The total resource usage of the servers.
     pub(super) fn total(&self) -> Share {
         Share { cpu_s: self.cpu_s, memory_mb: self.memory_mb, written_mb: self.written_mb }
     }

@@ -1,4 +1,5 @@
-//! The conditions in which the systems of a report differ. Only without any is a result due to the system itself.
+//! Finds the test conditions that differ between systems. A result can be attributed to the system
+//! itself only if there are none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use super::data::SystemReport;
 /// A condition that is not the same for all systems.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// Its name.
+    /// The condition's display name, such as `Replication factor`.
     pub condition: String,
     /// Its value for each system, in order. `null` if it is not set or not known.
     pub values: Vec<Option<String>>,

@@ -78,7 +78,7 @@ fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
     words.chain(numbers).chain([("reasons".to_owned(), Some(reasons))]).chain(later).collect()
 }
 
-/// Empty if no repeat was run.
+/// Renders a header and one row per repeat. Empty if no repeat was run.
 pub(super) fn csv(parts: &[Part<'_>]) -> String {
     let mut table = String::new();
     for part in parts {
@@ -93,7 +93,8 @@ pub(super) fn csv(parts: &[Part<'_>]) -> String {
     table
 }
 
-/// A fail is a `failure`. An unknown result is an `error`, so that no CI system takes it for a pass.
+/// Renders JUnit XML. A failed repeat is a `failure`. An unknown result is an `error`, so that no
+/// CI system counts it as a pass.
 pub(super) fn junit(parts: &[Part<'_>]) -> String {
     junit_document(html! { @for part in parts { (test_suite(part)) } })
 }

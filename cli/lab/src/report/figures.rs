@@ -1,4 +1,5 @@
-//! The charts of a report: gaps of every repeat, the run over time, the moment itself, phases, partitions.
+//! The charts of a report: stalls per repeat and per partition, throughput, latency,
+//! acknowledgements around the fault, and failover phases.
 
 use std::fmt::Write;
 
@@ -13,7 +14,7 @@ use super::data::{MedianRepeat, SystemReport, median, worst};
 use super::page::style_of;
 use crate::run::CriticalPath;
 
-/// Height of one strip of a series over time.
+/// The height of one time series chart, in pixels.
 const STRIP: f64 = 52.0;
 
 /// An axis below a plot.
@@ -33,7 +34,7 @@ pub(super) fn needs_log(systems: &[(&SystemReport, &[f64])]) -> bool {
     worst(&medians) > 20.0 * medians.iter().copied().fold(f64::MAX, f64::min)
 }
 
-/// A mark for each repeat, a bar at the median, name and figures above.
+/// Plots each system's longest stalls: a point per repeat, a bar at the median, and a label above.
 pub(super) fn gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u32>) -> Markup {
     let values = || systems.iter().flat_map(|(_, gaps)| gaps.iter().copied());
     let longest = worst(&values().collect::<Vec<_>>()).max(1.0);
@@ -88,7 +89,7 @@ pub(super) fn gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u32>) -
     plot(y, inner, &label, &format!("{top}px 26px 26px 14px"), None)
 }
 
-/// What two strips of one system have in common.
+/// The layout that a system's throughput and latency charts share.
 struct Strip<'a> {
     system: &'a SystemReport,
     repeat: &'a MedianRepeat,
@@ -140,7 +141,7 @@ fn seconds(scale: Scale) -> Vec<(f64, String)> {
         .collect()
 }
 
-/// The time that all median repeats cover.
+/// A time axis that spans the median repeats of all systems.
 fn whole(systems: &[(&SystemReport, &MedianRepeat)]) -> Scale {
     let mut scale = Scale::linear(0.0, 1.0);
     for (_, repeat) in systems {
@@ -152,11 +153,12 @@ fn whole(systems: &[(&SystemReport, &MedianRepeat)]) -> Scale {
     scale
 }
 
-/// Acknowledgements by arrival time, which shows the outage and then the backlog. One strip for each system.
+/// Acknowledgements by arrival time, which shows the outage and then the backlog. One strip for
+/// each system.
 pub(super) fn throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: u32) -> Markup {
     let scale = whole(systems);
     let rates = systems.iter().flat_map(|(_, repeat)| &repeat.timeline.acked_per_s);
-    // A backlog that arrives within one step would flatten everything else.
+    // Cap the y axis, because the burst after an outage would flatten the rest of the chart.
     let top = f64::from(rates.copied().max().unwrap_or(1)).min(f64::from(due_per_s) * 4.0).max(1.0);
     let strips = systems.iter().enumerate().map(|(index, (system, repeat))| {
         let strip = Strip { system, repeat, scale, last: index + 1 == systems.len() };
@@ -173,7 +175,8 @@ pub(super) fn throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: 
     all(strips)
 }
 
-/// The maximum latency in each time bucket, from the intended send time, as a client experiences it.
+/// The maximum latency in each time bucket, from the intended send time, as a client experiences
+/// it.
 pub(super) fn waiting(systems: &[(&SystemReport, &MedianRepeat)]) -> Markup {
     let scale = whole(systems);
     let longest = |repeat: &MedianRepeat| {
@@ -200,7 +203,7 @@ pub(super) fn waiting(systems: &[(&SystemReport, &MedianRepeat)]) -> Markup {
     all(strips)
 }
 
-/// Every acknowledgement around the fault: a row for each partition, a stroke for each of them.
+/// Plots the acknowledgements around the fault as ticks, with one row per partition.
 pub(super) fn close_up(system: &SystemReport, repeat: &MedianRepeat) -> Markup {
     let close_up = &repeat.close_up;
     let scale = Scale::linear(close_up.from_ms, close_up.to_ms);
@@ -271,7 +274,7 @@ pub(super) fn phases(systems: &[(&SystemReport, &CriticalPath)]) -> Markup {
     plot(y, inner, &label, "8px 56px 24px 8px", None)
 }
 
-/// The longest gap of each partition: a mark at the median repeat, a line to the worst.
+/// Plots each partition's longest write stall: a point at the median, and a line to the maximum.
 pub(super) fn partitions(systems: &[&SystemReport]) -> Markup {
     const SHOWN: usize = 20;
     let every = || systems.iter().flat_map(|system| &system.partitions);

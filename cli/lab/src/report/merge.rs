@@ -6,7 +6,8 @@ use super::data::{Report, together};
 use super::differences::Difference;
 
 impl Report {
-    /// Merges two reports. Systems that appear in both are labelled with the directory of their run.
+    /// Merges two reports. Systems that appear in both are labelled with the directory of their
+    /// run.
     pub(super) fn beside(self, other: Self, folders: [&Path; 2], report: PathBuf) -> Self {
         let [one, two] = folders.map(|folder| {
             let name = folder.file_name().unwrap_or(folder.as_os_str());

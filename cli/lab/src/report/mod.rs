@@ -38,7 +38,7 @@ fn write_text(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Writes `results.csv` and `junit.xml` beside a page.
+/// Writes `results.csv` and `junit.xml` to the directory of `page`.
 fn export(page: &Path, parts: &[Part<'_>]) -> Result<()> {
     write_text(&page.with_file_name("results.csv"), &export::csv(parts))?;
     write_text(&page.with_file_name("junit.xml"), &export::junit(parts))
@@ -97,7 +97,8 @@ pub fn write_sweep(sweep: &SweepReport) -> Result<()> {
 fn read(folder: &Path) -> Result<Report> {
     let mut report: Report = read_json(&folder.join("report.json"))
         .context("specify the output directory of one experiment, or of one value of a sweep")?;
-    // Earlier releases noted only in the result of each repeat what they had not observed.
+    // Earlier releases did not store `unobserved` in `report.json`, so restore it from each
+    // repeat's result file.
     for system in &mut report.systems {
         for run in report.runs.iter_mut().filter(|run| run.is_of(system)).collect::<Vec<_>>() {
             if let Ok(Some(cycle)) = Folder::existing(folder).done(&system.id, run.repeat) {

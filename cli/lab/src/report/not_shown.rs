@@ -1,4 +1,4 @@
-//! What a reader should not conclude from a report.
+//! The caveats of a report: what the run did not test.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! What every page shares: the frame, the marks, tables, the small script. A page is one file and opens
-//! without a network.
+//! HTML components shared by all reports. Each page is a single file that works offline.
 //!
 //! Templates escape all text. Only the built-in scripts and styles, and the JSON data, bypass that.
 
@@ -13,7 +12,7 @@ const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/style.cs
 const SCRIPT: PreEscaped<&str> = PreEscaped(include_str!("page.js"));
 /// The plot markers of systems and the icons of verdicts.
 pub(super) const MARKS: PreEscaped<&str> = PreEscaped(include_str!("../../../style/marks.svg"));
-/// The style of a plot that is a file of its own.
+/// The stylesheet of standalone SVG plots.
 pub(super) const PLOT_STYLE: PreEscaped<&str> = PreEscaped(include_str!("plot.css"));
 
 /// A system's CSS class, which is also the ID of its marker.
@@ -46,7 +45,7 @@ pub(super) fn hero(verdict: Judgement, detail: &str, finding: &str, more: Markup
     html! { div.hero { p class=(class) { (sign(verdict)) (word) (detail) } h1 { (finding) } (more) } }
 }
 
-/// A system's mark and name.
+/// A legend entry: the system's plot marker and name.
 pub(super) fn who(id: &str, name: &str) -> Markup {
     let style = style_of(id);
     html! {
@@ -67,7 +66,7 @@ pub(super) fn section(id: &str, title: &str, body: Markup) -> Markup {
     }
 }
 
-/// The one sentence with the finding.
+/// The lead paragraph of a section, which states its main finding.
 pub(super) fn lead(text: impl Render) -> Markup {
     html! { p.lead { (text) } }
 }
@@ -84,7 +83,7 @@ pub(super) fn facts(rows: &[(&str, Markup)]) -> Markup {
     html! { dl.facts { @for (term, words) in rows { dt { (term) } dd { (words) } } } }
 }
 
-/// A command to copy. Flags stay together with their values.
+/// Renders a copyable command line that wraps between flags, keeping each flag with its value.
 pub(super) fn command(line: &str) -> Markup {
     html! {
         pre.cmd data-copy {
@@ -95,14 +94,13 @@ pub(super) fn command(line: &str) -> Markup {
     }
 }
 
-/// The section that lists what a reader should not conclude.
+/// Renders the "Not covered by this run" section.
 pub(super) fn not_covered(items: &[NotShown]) -> Markup {
     let list =
         html! { ul.plain { @for it in items { li { b { (it.what) "." } " " (it.why) "." } } } };
     html! { @if !items.is_empty() { (section("limits", "Not covered by this run", list)) } }
 }
 
-/// A cell of a table.
 #[derive(Debug, Clone)]
 pub(super) struct Cell {
     content: Markup,
@@ -114,7 +112,7 @@ impl Cell {
         Self { content: content.render(), class: None }
     }
 
-    /// Aligned to the right, and pale if it is 0.
+    /// A numeric cell: right-aligned, and dimmed if it is 0.
     pub(super) fn number(content: impl Render) -> Self {
         let content = content.render();
         Self { class: Some(if content.0 == "0" { "r z" } else { "r" }), content }
@@ -150,16 +148,17 @@ pub(super) fn table(head: &[Cell], rows: &[Row], class: Option<&str>) -> Markup 
 pub(super) struct Frame {
     /// The window title.
     pub title: String,
-    /// The line on top: what this is, and when it was made.
+    /// The page header: the experiment's name and the time of the run.
     pub top: [String; 2],
     /// The data for the script's tooltips.
     pub data: Option<serde_json::Value>,
 }
 
 impl Frame {
-    /// The whole page.
+    /// Wraps `main` in a complete HTML document.
     pub(super) fn around(&self, main: Markup) -> String {
-        // A script element has no entities, and ends at markup even within a JSON string.
+        // Escape `<` in the JSON: a script element does not decode entities, and `</script>` ends
+        // it even inside a string.
         let data = self.data.as_ref().map(|it| text::escape_json(&it.to_string()));
         let data = data.map(|it| PreEscaped(it.replace('<', "\\u003c")));
         let [what, when] = &self.top;

@@ -1,4 +1,5 @@
-//! The faults that are in effect. A server's state follows from all of them, so the end of one never ends another.
+//! Tracks overlapping faults. A server's state is derived from all active faults, so healing one
+//! does not heal another.
 
 use std::collections::BTreeMap;
 

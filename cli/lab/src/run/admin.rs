@@ -1,5 +1,5 @@
-//! Alters a topic config periodically to measure how long metadata changes are unavailable. At the end, verifies that
-//! the last acknowledged changes were kept.
+//! Alters a topic config periodically to measure how long metadata changes are unavailable. At the
+//! end, verifies that the last acknowledged changes were kept.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -37,13 +37,13 @@ pub(super) struct Answers {
     pub silence: Option<Silence>,
     /// The number of acknowledged changes that the cluster lost. `None` if it could not be checked.
     pub changes_lost: Option<u64>,
-    /// The value that was found at the end, and the last acknowledged one.
+    /// A message with the config's final value and its last acknowledged value.
     pub evidence: String,
     /// The start and end of each change. A failed one ends when a later one succeeds.
     pub spans_us: Vec<(u64, u64)>,
 }
 
-/// One attempt to set the key.
+/// One request that alters the topic config `KEY`.
 #[derive(Debug, Clone, Copy)]
 struct Write {
     value: u64,
@@ -52,8 +52,9 @@ struct Write {
     accepted_us: Option<u64>,
 }
 
-/// Counts the acknowledged writes that started after the write of the current value had completed. Each should have
-/// replaced that value. Returns `None` if the cluster does not report the value, as with Redpanda.
+/// Counts the acknowledged writes that started after the write of the current value had completed.
+/// Each should have replaced that value. Returns `None` if the cluster does not report the value,
+/// as with Redpanda.
 fn lost(writes: &[Write], now: Option<u64>) -> Option<u64> {
     let now = now?;
     let found = writes.iter().find(|write| write.value == now);
@@ -72,8 +73,8 @@ impl Requests {
         clock: RunClock,
         topology: &Topology,
     ) -> Self {
-        // A Kafka broker forwards one request at a time, and each takes at least two round trips. At
-        // a higher rate, its queue would grow until the cluster seemed to have no controller.
+        // A Kafka broker forwards one request at a time, and each takes at least two round trips.
+        // At a higher rate, its queue would grow until the cluster seemed to have no controller.
         let interval_us = INTERVAL_US.max(8 * topology.latency_max().as_micros() as u64);
         let gaps = Arc::new(Mutex::new(Gaps::new(1)));
         let writes = Arc::<Mutex<Vec<Write>>>::default();
@@ -88,7 +89,7 @@ impl Requests {
         lock(&self.gaps).mark("fault", self.clock.now_us());
     }
 
-    /// The measurement of admin gaps.
+    /// The stall tracker of the admin requests.
     pub(super) fn gaps(&self) -> Arc<Mutex<Gaps>> {
         self.gaps.clone()
     }
@@ -113,8 +114,8 @@ impl Requests {
         let spans_us = spans_us.collect();
         let mut changes_lost = None;
         let mut found_value = 0;
-        // The last change may take a moment to reach a broker. If no broker responds, the cluster is unhealthy, which
-        // is reported separately.
+        // The last change may take a moment to reach a broker. If no broker responds, the cluster
+        // is unhealthy, which is reported separately.
         let found = async {
             loop {
                 if let Ok(now) = value(&self.bootstrap, &self.topic).await {
@@ -169,14 +170,14 @@ async fn ask_on_schedule(
     }
 }
 
-/// Sets the key through the first broker that responds.
+/// Sets the topic config `KEY` through the first broker that responds.
 async fn change(bootstrap: &Bootstrap, topic: &str, value: u64) -> anyhow::Result<()> {
     let change = Change::Set(KEY.into(), value.to_string());
     let mut client = Client::connect(bootstrap).await?;
     client.alter_configs(&Resource::topic(topic), &[change]).await
 }
 
-/// The current value of the key.
+/// Reads the current value of the topic config `KEY`.
 async fn value(bootstrap: &Bootstrap, topic: &str) -> anyhow::Result<Option<u64>> {
     let mut client = Client::connect(bootstrap).await?;
     let configs = client.describe_configs(&Resource::topic(topic)).await?;

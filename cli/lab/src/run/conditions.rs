@@ -21,7 +21,7 @@ pub struct Conditions {
     pub servers: BTreeMap<String, String>,
     /// The size of the workload.
     pub workload: BTreeMap<String, u32>,
-    /// The base of the client properties.
+    /// The preset of client properties, which explicit properties override.
     pub profile: Profile,
     /// The producer properties that differ from librdkafka's defaults.
     pub producer: BTreeMap<String, String>,

@@ -1,8 +1,8 @@
 //! Confirms over the network that a kill, a shutdown or a pause took effect.
 //!
 //! A successful command proves nothing: it may have hit a wrapper script or another container. So
-//! the target must be silent until the fault ends, and the other brokers of a described cluster must not. Whether a
-//! connection survives the fault tells a pause from an exit.
+//! the target must be silent until the fault ends, and the other brokers of a described cluster
+//! must not. Whether a connection survives the fault tells a pause from an exit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,13 +43,14 @@ enum Until {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Endpoints {
     addresses: BTreeMap<ServerId, Bootstrap>,
-    /// The lab signals the processes itself, and the operating system has confirmed each signal.
+    /// Whether the lab signals the processes directly, so that the operating system confirms each
+    /// signal.
     own_processes: bool,
 }
 
 impl Endpoints {
-    /// Looks up the endpoints before the first fault. The brokers of a described cluster must respond now, or a missing
-    /// response during a fault would prove nothing.
+    /// Looks up the endpoints before the first fault. The brokers of an external cluster must
+    /// respond now, or a missing response during a fault would prove nothing.
     pub(super) async fn find(system: &dyn System) -> Result<Self> {
         let servers = system.servers()?.into_iter().map(|(id, _)| id);
         let bootstrap = system.bootstrap()?;
@@ -70,14 +71,15 @@ impl Endpoints {
         Ok(Self { addresses, own_processes: false })
     }
 
-    /// Adds the servers that have joined since, such as a replacement broker.
+    /// Adds servers that joined after `find`, such as a replacement broker.
     pub(super) fn add(&mut self, system: &dyn System, servers: &[ServerId]) {
         let Ok(bootstrap) = system.bootstrap() else { return };
         let address = |id: &ServerId| Some((*id, bootstrap.at(system.endpoint(*id)?)));
         self.addresses.extend(servers.iter().filter_map(address));
     }
 
-    /// Connects to brokers of a described cluster that are about to be signalled.
+    /// Connects to the brokers of an external cluster that are about to be killed, stopped or
+    /// paused.
     pub(super) async fn connect(&self, servers: &[ServerId]) -> Connections {
         let targets = self.addresses.iter();
         let targets = targets.filter(|(id, _)| !self.own_processes && servers.contains(id));
@@ -116,7 +118,7 @@ impl Endpoints {
         Watch { over, probes }
     }
 
-    /// Waits for a server to exit. Returns why that was not confirmed.
+    /// Waits for a server to exit. Returns a reason if the exit could not be confirmed.
     pub(super) async fn exit_of(&self, server: ServerId) -> Option<String> {
         let mut watch = self.probe(&[server], Until::Silent);
         match timeout(EXIT_TIMEOUT, watch.result()).await {
@@ -125,7 +127,8 @@ impl Endpoints {
         }
     }
 
-    /// A broker of a described cluster that does not respond although no fault has targeted it.
+    /// Finds a broker of an external cluster that does not respond although no fault has targeted
+    /// it.
     pub(super) async fn unresponsive_except(&self, targeted: &[ServerId]) -> Option<ServerId> {
         let others = self.addresses.iter();
         let others = others.filter(|(id, _)| !self.own_processes && !targeted.contains(id));
@@ -136,13 +139,13 @@ impl Endpoints {
     }
 }
 
-/// Connections that were opened before a fault. They survive a pause, and nothing else.
+/// Connections opened before a fault. They survive a pause, but not a kill or a shutdown.
 #[derive(Default)]
 pub(super) struct Connections(Vec<(ServerId, Connection)>);
 
 impl Connections {
-    /// Call this after the brokers are restarted or resumed. Returns a message if a pause closed a connection, or a
-    /// kill or shutdown left one open.
+    /// Call this after the brokers are restarted or resumed. Returns a message if a pause closed a
+    /// connection, or a kill or shutdown left one open.
     pub(super) async fn check(self, is_pause: bool) -> Option<String> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         for (server, mut connection) in self.0 {
@@ -197,7 +200,8 @@ async fn stops_responding(
             let ended = async { drop(over.wait_for(|over| *over).await) };
             let waited = sleep(if has_responded { LATE_SILENCE } else { SILENCE });
             if own_process && !has_responded {
-                // The signal is known to be delivered, so a short fault need not be extended for the probe.
+                // The signal is known to be delivered, so a short fault need not be extended for
+                // the probe.
                 tokio::select! { () = ended => {}, () = waited => {} }
             } else {
                 tokio::join!(ended, waited);
@@ -216,7 +220,8 @@ async fn stops_responding(
     }
 }
 
-/// Whether a server responds before the fault is `over`, for example because a supervisor has restarted it.
+/// Whether a server responds before the fault is `over`, for example because a supervisor has
+/// restarted it.
 async fn responds_again(
     server: ServerId,
     address: &Bootstrap,
@@ -241,11 +246,12 @@ async fn responds_in_time(server: ServerId, address: &Bootstrap) -> bool {
 /// False if the connection fails. Does not return while the server is paused.
 async fn responds(server: ServerId, address: &Bootstrap) -> bool {
     if server.role == Role::Broker {
-        // A request, because a proxy in front of a dead broker still accepts connections.
+        // Send a request, because a proxy in front of a dead broker still accepts connections.
         let opened = Connection::open(address, &address.credentials, PROBE_TIMEOUT).await;
         return !matches!(opened, Err(ClientError::Unreachable { .. }));
     }
-    // Whatever its protocol, a running server greets a client or closes an ended connection.
+    // Half-close the connection. In any protocol, a running server then sends data or closes its
+    // side.
     let Ok(mut stream) = TcpStream::connect(&**address).await else { return false };
     stream.shutdown().await.is_ok() && stream.read(&mut [0]).await.is_ok()
 }

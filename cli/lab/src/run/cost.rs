@@ -28,7 +28,7 @@ struct Seen {
     processes: BTreeMap<i32, (Role, Usage, Usage)>,
     /// The highest resident bytes of all servers, and the ensemble's part of them.
     peak_bytes: (u64, u64),
-    /// The process of some server is unknown, so a sum would be too low.
+    /// Whether some server's process could not be sampled, which makes the totals too low.
     incomplete: bool,
 }
 
@@ -68,7 +68,7 @@ impl Seen {
         for &(role, pid, usage) in samples {
             resident_bytes.0 += usage.resident_bytes;
             resident_bytes.1 += if role == Role::ZooKeeper { usage.resident_bytes } else { 0 };
-            // A process that was not there at the first sample has started since.
+            // A process that started after the first sample is measured from zero.
             let begin = if first { usage } else { Usage::default() };
             self.processes.entry(pid).or_insert((role, begin, usage)).2 = usage;
         }
@@ -114,7 +114,8 @@ fn look(system: &dyn System, seen: &Mutex<Seen>, first: bool) {
     let samples = running.iter().filter_map(|&(role, pid)| Some((role, pid, usage(pid)?)));
     let samples: Vec<_> = samples.collect();
     let mut seen = lock(seen);
-    // After the first sample, a process may exit between being listed and being sampled. Pid 0 means unknown.
+    // After the first sample, a process may exit between being listed and being sampled. Pid 0
+    // means unknown.
     seen.incomplete |=
         (first && samples.len() < running.len()) || running.iter().any(|(_, pid)| *pid == 0);
     seen.add(&samples, first);

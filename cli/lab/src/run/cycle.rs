@@ -44,13 +44,13 @@ pub struct Cycle {
     pub checks: Checks,
     /// The stalls that clients observed.
     pub gaps: Gaps,
-    /// The time from the last acknowledgement, which starts the gap, to the fault.
+    /// How long before the fault the outage's stall began.
     pub before_ms: f64,
-    /// The rest of that gap, by failover phase.
+    /// The duration of the outage after the fault, by failover phase.
     pub phases_ms: Phases,
     /// The injected faults.
     pub faults: Vec<Broken>,
-    /// Every partition's longest write gap.
+    /// Each partition's longest write stall.
     pub partitions: Vec<Partition>,
     /// Throughput and latency over time.
     pub timeline: Timeline,
@@ -67,10 +67,11 @@ pub struct Cycle {
     /// The fields that were not observed, or only in part.
     #[serde(default)]
     pub unobserved: Unobserved,
-    /// What the cluster reported about itself.
+    /// The server counts and topic configuration that the cluster reported.
     #[serde(default)]
     pub setup: Setup,
-    /// The gap that the fault caused, of the kind that the experiment measures.
+    /// The duration of the stall that the fault caused, for the operations that the experiment
+    /// measures.
     #[serde(default)]
     pub outage_ms: Option<f64>,
     /// How often a broker that had not failed lost its leadership.
@@ -82,10 +83,11 @@ pub struct Cycle {
     /// Each kind of anomaly that was found, with its evidence.
     #[serde(default)]
     pub anomalies: Vec<Anomaly>,
-    /// The effective conditions. Earlier releases did not record them.
+    /// The effective faults, timeouts and settings. Earlier releases did not record them.
     #[serde(default)]
     pub conditions: Option<Conditions>,
-    /// The events that the outage waited for. `null` for a system without a flight recorder.
+    /// The chain of server events that determined the outage's duration. `null` for a system
+    /// without a flight recorder.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
     /// What each server did over time.
@@ -99,7 +101,7 @@ pub struct Cycle {
     pub elections: Elections,
 }
 
-/// The consumer group during a repeat.
+/// The consumer group's stall, rebalances and redeliveries in one repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Group {
     /// The longest time in which no member received a new record of a partition.
@@ -115,15 +117,15 @@ pub struct Group {
 pub struct Anomaly {
     /// The name of the check, such as `duplicated`.
     pub kind: String,
-    /// How often it occurred.
+    /// The number of occurrences of the anomaly.
     pub count: u64,
     /// The first occurrences.
     pub examples: Vec<String>,
 }
 
 impl Cycle {
-    /// Adds the entries of `unobserved` that can be inferred from the other fields, because earlier releases did not
-    /// store it.
+    /// Adds the entries of `unobserved` that can be inferred from the other fields, because earlier
+    /// releases did not store it.
     pub(super) fn infer_unobserved(&mut self) {
         let has_no_result = self.faults.is_empty();
         let mut add = |missing: bool, names: &[&str]| {
@@ -205,18 +207,18 @@ pub struct Checks {
 /// The longest waits, in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Gaps {
-    /// Between two acknowledgements of a partition.
+    /// The longest time between two acknowledgements of a partition.
     pub write_ms: f64,
-    /// Between two consumed records of a partition.
+    /// The longest time between two consumed records of a partition.
     pub read_ms: f64,
-    /// Between two administrative requests that succeeded.
+    /// The longest time between two successful admin requests.
     pub admin_ms: f64,
     /// From the end of the last fault until every replica was in sync. `null` if it never was.
     pub complete_ms: Option<f64>,
 }
 
-/// The phases from the fault to the end of the outage, in milliseconds. A phase that was not needed is 0. All are
-/// `null` if the servers reported no failover in that time.
+/// The phases from the fault to the end of the outage, in milliseconds. A phase that was not needed
+/// is 0. All are `null` if the servers reported no failover in that time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Phases {
     /// Until the failure was detected.
@@ -273,20 +275,21 @@ pub struct Partition {
     pub id: i32,
     /// Whether a targeted server was its leader.
     pub led: bool,
-    /// Its longest write gap.
+    /// The partition's longest write stall.
     pub gap_ms: f64,
 }
 
-/// A time series with steps of equal length.
+/// Throughput and latency in time buckets of equal length.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Timeline {
-    /// The start time of the first step.
+    /// The start of the first time bucket.
     pub from_s: f64,
-    /// The length of a step.
+    /// The length of a time bucket.
     pub step_s: f64,
     /// Acknowledged records per second, by acknowledgement time.
     pub acked_per_s: Vec<u32>,
-    /// The maximum latency, by scheduled send time. `null` if no record was scheduled in a step.
+    /// The maximum latency per bucket, by scheduled send time. `null` if no record was scheduled in
+    /// it.
     pub latency_max_ms: Vec<Option<f64>>,
 }
 
@@ -301,7 +304,7 @@ pub struct CloseUp {
     pub partitions: Vec<Acks>,
 }
 
-/// Acknowledgements of a partition in a close-up.
+/// One partition's acknowledgements around the fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Acks {
     /// The partition.
@@ -312,12 +315,13 @@ pub struct Acks {
     pub acks_ms: Vec<f64>,
 }
 
-/// The checker's self-test: it must detect one acknowledged record removed from a copy of the history.
+/// The checker's self-test: it must detect one acknowledged record removed from a copy of the
+/// history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judge {
     /// The removed record, if there was one to remove.
     pub removed: Option<RecordPosition>,
-    /// The records reported as lost in addition to those that really are.
+    /// The records that the checker reported as lost only after the removal.
     pub reported: Vec<RecordPosition>,
     /// Whether the checker reported exactly the removed record.
     pub noticed: bool,
@@ -326,7 +330,6 @@ pub struct Judge {
 /// The position of a record in a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordPosition {
-    /// The partition.
     pub partition: i32,
     /// The offset in that partition.
     pub offset: Option<i64>,
@@ -343,7 +346,7 @@ pub struct Cost {
     pub written_mb: f64,
     /// The duration of the measurement.
     pub seconds: f64,
-    /// The part of the above that ZooKeeper servers used, if any ran.
+    /// The ZooKeeper servers' share of the totals, if any ran.
     #[serde(default)]
     pub zookeeper: Option<Share>,
 }
@@ -364,19 +367,17 @@ pub struct Share {
 pub struct Offending {
     /// The kind of violation: `lost`.
     pub kind: String,
-    /// Its partition.
     pub partition: i32,
     /// The offset in the acknowledgement.
     pub offset: Option<i64>,
-    /// The record's value.
     pub value: u64,
     /// When it was acknowledged.
     pub acked_s: Option<f64>,
-    /// The partition's leader at that time.
+    /// The partition's leader when the record was acknowledged.
     pub broker: Option<i32>,
-    /// The leader epoch at that time.
+    /// The leader epoch when the record was acknowledged.
     pub epoch: Option<i32>,
-    /// The value that is now at its offset.
+    /// The value that consumers read at the lost record's offset.
     pub now: Option<u64>,
 }
 

@@ -29,7 +29,7 @@ pub(super) fn define(fault: &Fault, session_ms: u32) -> String {
     format!("{text} s: {}{strength}{transient}", describe(fault, &[]))
 }
 
-/// `killed broker 2 (the leader of partition 0)`
+/// Describes an injected fault, such as `killed broker 2 (the leader of partition 0)`.
 pub(super) fn describe(fault: &Fault, servers: &[ServerId]) -> String {
     let verb = match fault.act {
         Act::Kill => "killed",

@@ -17,15 +17,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The elections of one repeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elections {
-    /// How far the controller epoch rose. `null` if the system does not report it, or the mode was switched.
+    /// How far the controller epoch rose. `null` if the system does not report it, or the mode was
+    /// switched.
     pub controller: Option<u64>,
     /// The leaders of the ensemble, in the order in which they were seen.
     pub zookeeper_leaders: Vec<i32>,
-    /// Elections of both kinds. `null` if a fault that was not transient hit a controller or a ZooKeeper server.
+    /// The number of controller and ZooKeeper leader elections. `null` if a non-transient fault
+    /// targeted a controller or a ZooKeeper server.
     pub needless: Option<u64>,
 }
 
-/// Polls until it is ended or dropped.
+/// Tracks the controller epoch and polls for the ZooKeeper leader, until it is ended or dropped.
 pub(super) struct ElectionWatcher {
     system: Arc<dyn System>,
     first_epoch: Option<u64>,

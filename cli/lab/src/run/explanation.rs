@@ -11,14 +11,14 @@ use super::cycle::Phases;
 use super::measures::ms;
 use crate::experiment::Measure;
 
-/// The events that an outage waited for.
+/// The chain of server events that determined an outage's duration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CriticalPath {
     /// The partition whose outage this is. `null` for admin requests.
     pub partition: Option<i32>,
-    /// The total of each phase.
+    /// The total duration of each phase.
     pub phases_ms: BTreeMap<Phase, f64>,
-    /// In order.
+    /// The steps in chronological order.
     pub steps: Path,
 }
 
@@ -33,7 +33,8 @@ impl CriticalPath {
             Measure::Admin => (critical_path::of_admin_requests(events, outage), None),
             _ => (critical_path::of_writes(events, partition, outage), Some(partition.index)),
         };
-        // A broker that is detected by a timeout has not closed its clients' connections either.
+        // If the failure was detected by a timeout, the broker left its client connections open, so
+        // clients also have to time out.
         let settings = match path.of(Phase::Detect).any(|it| !it.settings.is_empty()) {
             true => ["socket.timeout.ms", "topic.metadata.refresh.interval.ms"],
             false => ["retry.backoff.max.ms", "reconnect.backoff.max.ms"],
@@ -50,7 +51,8 @@ impl CriticalPath {
         }
     }
 
-    /// Adds the settings with which the producer itself holds records back to the Client phase.
+    /// Adds `linger.ms` and `transaction_ms` to the settings of the `Client` phase, because they
+    /// delay sends.
     pub(super) fn with_batching(mut self, conditions: &Conditions) -> Self {
         let linger_ms = conditions.producer.get("linger.ms").and_then(|it| it.parse().ok());
         let transaction_ms = conditions.workload.get("transaction_ms").map(|it| f64::from(*it));
@@ -62,7 +64,7 @@ impl CriticalPath {
         self
     }
 
-    /// The total of one phase.
+    /// The total duration of one phase.
     pub fn ms(&self, phase: Phase) -> f64 {
         ms(self.steps.us(phase))
     }
@@ -73,7 +75,7 @@ impl CriticalPath {
         self.steps.of(required).next().is_some()
     }
 
-    /// The seven phases of `phases_ms`, of which the last takes the remaining time.
+    /// Reduces the path to the seven fields of `Phases`. `first_ack` gets all remaining time.
     pub(super) fn summary(&self) -> Phases {
         if !self.is_failover() {
             return Phases::default();

@@ -32,7 +32,7 @@ use history::{FinalRead, History};
 
 /// The maximum size of the log saved per server and repeat.
 const LOG_BYTES_MAX: u64 = 4 << 20;
-/// Histories are repetitive text, so the fastest level is good enough.
+/// The zstd level. Histories are repetitive text, so the fastest level is good enough.
 const COMPRESSION: i32 = 1;
 /// The file name suffix of a history whose final read was incomplete.
 const PARTIAL: &str = "-partial";
@@ -165,7 +165,6 @@ impl Folder {
         }))
     }
 
-    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -223,7 +222,7 @@ impl Folder {
         Ok(std::path::absolute(folder)?)
     }
 
-    /// Saves what the servers have logged since `marks`.
+    /// Saves each server's log output from the file position in `marks` onward.
     pub(super) fn keep_logs(&self, repeat: u32, system: &dyn System, marks: &Marks) -> Result<()> {
         let folder = self.logs(&system.id(), repeat)?;
         for (server, _) in system.servers()? {
@@ -268,7 +267,7 @@ impl Marks {
     }
 }
 
-/// The experiment of a run, as it was run.
+/// Reads the saved experiment of a run, and applies the run's overrides.
 pub(crate) fn read_experiment(folder: &Path) -> Result<Experiment> {
     let path = folder.join("experiment.toml");
     let options: RunOptions = read_json(&folder.join("run.json"))?;

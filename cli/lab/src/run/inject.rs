@@ -1,7 +1,7 @@
 //! Injects faults on a timeline, and restores the servers.
 //!
-//! Most faults have a duration. Those that run to completion (a rolling restart, a broker replacement, a mode switch)
-//! run in the background, so that other faults can overlap with them.
+//! Most faults have a duration. Those that run to completion (a rolling restart, a broker
+//! replacement, a mode switch) run in the background, so that other faults can overlap with them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -35,7 +35,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to look for partition leaders while another fault may keep the brokers from responding.
 const LEADERS_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to wait for a response that is to be lost.
+/// How long a `lose_response` fault waits for a response to drop.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -53,19 +53,20 @@ pub(super) struct Injected {
     pub until_us: Option<u64>,
     /// The servers that no other fault affected when this one ended.
     pub restored: Vec<ServerId>,
-    /// Partitions that the servers led at that moment.
+    /// The partitions that the targets led when the fault was injected.
     pub led: BTreeSet<i32>,
     pub without_effect: Option<String>,
     /// A broker that no fault has targeted, and that stopped responding during this one.
     pub bystander: Option<ServerId>,
     pub transient: bool,
-    /// Whether the fault ran to completion instead of taking effect at a single moment.
+    /// Whether the fault is an operation that runs to completion, such as a rolling restart.
     pub gradual: bool,
-    /// Why the operation did not complete. It is expected to, regardless of other faults.
+    /// The error of a restart, replacement or mode switch, which must complete despite other
+    /// faults.
     pub failed: Option<String>,
 }
 
-/// What the injector is doing.
+/// A progress event from the fault injector.
 pub(super) enum Notice<'a> {
     /// A fault is about to be injected.
     Begins { what: &'a str, transient: bool },
@@ -98,7 +99,7 @@ pub(super) struct Injector<'a> {
     active: Arc<Mutex<ActiveFaults>>,
     /// The faults, by number, during which a server accessed its faulty disk.
     disk_accesses: BTreeSet<(usize, ServerId)>,
-    /// The skewed readings of its targets' clocks before each fault.
+    /// By fault number, how many skewed clock reads the targets had made before the fault.
     clock_readings: BTreeMap<usize, u64>,
 }
 
@@ -295,7 +296,8 @@ impl<'a> Injector<'a> {
             self.switch = Some(Switch::begin(self.system.as_ref(), *old)?);
         }
         if let Some(step) = fault.during {
-            // The switch's freeze is short, so the other targets were resolved in advance.
+            // The metadata freeze of a mode switch is short, so the other targets were resolved in
+            // advance.
             let switch = self.switch.as_mut().context("no mode switch is in progress")?;
             switch.reach(step).await?;
             servers.extend(fault.whom.iter().filter_map(|whom| switch.controller(*whom)));
@@ -443,7 +445,8 @@ impl<'a> Injector<'a> {
         network_faults::links(fault.act, &targets.collect(), &peers.collect())
     }
 
-    /// Applies the active skews. Returns the servers' skewed readings until now.
+    /// Applies the active clock skews. Returns how many skewed clock reads the servers have made so
+    /// far.
     fn set_clocks(&self, servers: &[ServerId]) -> Result<u64> {
         let set = |&server: &ServerId| {
             let clock: WallClock =
@@ -466,7 +469,8 @@ impl<'a> Injector<'a> {
         lock(&self.active).process(server)
     }
 
-    /// Starts the servers that no fault keeps down, in dependency order: ensemble, controllers, brokers.
+    /// Starts the servers that no fault keeps down, in dependency order: ensemble, controllers,
+    /// brokers.
     async fn start(&self, servers: &[ServerId]) -> Result<()> {
         for &server in servers {
             let state = self.process(server);
@@ -492,7 +496,8 @@ impl<'a> Injector<'a> {
             .try_for_each(|id| Ok(disk::set(&self.disk(*id)?, lock(&self.active).disk(*id))?))
     }
 
-    /// Call this before the faults of these servers change, which resets the evidence.
+    /// Records which servers have hit their disk fault. Call this before changing their faults,
+    /// which deletes the marker file.
     fn note_disk_accesses(&mut self, servers: &[ServerId]) {
         for &server in servers {
             if self.system.bad_disk(server).is_some_and(|it| disk::was_noticed(&it)) {
@@ -568,8 +573,8 @@ async fn go_through(
         }
         _ => {}
     }
-    // Restart one server at a time, while all others are healthy. Brokers go first, so that the controllers do not lose
-    // track of a live broker.
+    // Restart one server at a time, while all others are healthy. Brokers go first, so that the
+    // controllers do not lose track of a live broker.
     for server in servers.iter().rev() {
         released(*server).await;
         let connections = endpoints.connect(&[*server]).await;
@@ -583,7 +588,8 @@ async fn go_through(
     Ok((format!("{} restored", names(servers)), unconfirmed))
 }
 
-/// Waits until all servers are running and all replicas are in sync. The error reports what is missing.
+/// Waits until all servers are running and all replicas are in sync. The error reports what is
+/// missing.
 pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     loop {

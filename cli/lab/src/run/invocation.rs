@@ -35,7 +35,8 @@ impl Invocation {
         words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
     }
 
-    /// The command for one repeat. `mode` is the one in which Janus was, if the repeat ran on Janus.
+    /// The command for one repeat. `mode` is the one in which Janus was, if the repeat ran on
+    /// Janus.
     pub fn of_repeat(&self, repeat: u32, mode: Option<&str>) -> Self {
         let same = Self { only: Some(repeat), ..self.clone() };
         match mode {
@@ -46,7 +47,8 @@ impl Invocation {
 }
 
 fn quote(word: &str) -> String {
-    // The library also quotes `=` and `,`, which a shell does not interpret in an argument.
+    // Bypass `shlex` for plain words: it quotes `=` and `,`, which a shell does not interpret in an
+    // argument.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./=,".contains(it);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

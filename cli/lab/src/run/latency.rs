@@ -1,4 +1,5 @@
-//! Latency percentiles during the faults, and the round trips that the links between servers achieved.
+//! Latency percentiles during the faults, and the round trips that the links between servers
+//! achieved.
 
 use std::ops::Range;
 
@@ -12,9 +13,10 @@ use crate::system::System;
 /// The latencies of one repeat.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latencies {
-    /// From when a record was due until it was acknowledged.
+    /// The time from a record's scheduled send until its acknowledgement.
     pub write: Option<Latency>,
-    /// Of a metadata change through a broker. A failed change lasts until a later one succeeds.
+    /// The latency of metadata changes through a broker. A failed change lasts until a later one
+    /// succeeds.
     pub admin: Option<Latency>,
     /// The links of a topology that had traffic in both directions.
     pub links: Vec<RoundTrip>,
@@ -25,9 +27,9 @@ pub struct Latencies {
 pub struct RoundTrip {
     /// The two servers.
     pub between: [String; 2],
-    /// According to the topology.
+    /// The round-trip time that the topology specifies.
     pub configured_ms: f64,
-    /// The median of the servers' own traffic.
+    /// The median round-trip time measured on the servers' own traffic.
     pub measured_ms: f64,
 }
 

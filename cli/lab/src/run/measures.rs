@@ -6,21 +6,21 @@ use super::cycle::{Acks, CloseUp, Partition, Timeline};
 use crate::gap::{PhaseGap, Silence};
 use crate::load::Acknowledgement;
 
-/// The approximate number of steps in a timeline.
+/// The approximate number of time buckets in a timeline.
 const STEPS: f64 = 120.0;
-/// The maximum number of partitions in the close-up.
+/// The maximum number of partitions in the chart of acknowledgements around the fault.
 const PARTITIONS_SHOWN: usize = 20;
-/// The close-up's minimum margin before the fault and after the gap.
+/// The minimum time that the acknowledgement chart shows before the fault and after the stall.
 const MARGIN_MS: f64 = 20.0;
 
-/// The longest gap since the last mark.
+/// The longest stall of any partition in the last measurement phase.
 pub(super) fn longest(gaps: &[PhaseGap]) -> Option<Silence> {
     let silences = gaps.last()?.silences.iter().flatten();
     silences.copied().max_by_key(Silence::length_us)
 }
 
-/// The longest outage among the partitions that lost their leader, or among all if none did. On a busy machine another
-/// partition may have stalled for longer, for reasons unrelated to the fault.
+/// The longest outage among the partitions that lost their leader, or among all if none did. On a
+/// busy machine another partition may have stalled for longer, for reasons unrelated to the fault.
 pub(super) fn longest_led(
     outages: &[Option<Silence>],
     led: &BTreeSet<i32>,
@@ -32,7 +32,7 @@ pub(super) fn longest_led(
     longest(false).or_else(|| longest(true))
 }
 
-/// Each partition's longest gap since the last mark.
+/// Each partition's longest stall in the last measurement phase.
 pub(super) fn partitions(gaps: &[PhaseGap], led: &BTreeSet<i32>) -> Vec<Partition> {
     let silences = gaps.last().into_iter().flat_map(|phase| phase.silences.iter().enumerate());
     let partition = |(id, silence): (usize, &Option<Silence>)| Partition {

@@ -1,5 +1,5 @@
-//! Polls the brokers for the test topic's leaders and leader epochs, and for the group's committed offsets. This
-//! detects violations that are not visible in the records.
+//! Polls the brokers for the test topic's leaders and leader epochs, and for the group's committed
+//! offsets. This detects violations that are not visible in the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,7 @@ const OFFSETS_INTERVAL: Duration = Duration::from_millis(250);
 /// The request timeout, needed because a paused broker never responds.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A leader change is observed within this time.
+/// The assumed maximum delay until polling observes a leader change.
 const NOTICE_US: u64 = 2_000_000;
 
 /// A fault on one broker.
@@ -29,7 +29,7 @@ pub(super) struct Hit {
     pub broker: i32,
     pub at_us: u64,
     pub until_us: u64,
-    /// The broker only stalled.
+    /// Whether the fault was a brief stall that should not cause a failover.
     pub transient: bool,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Said {
     pub leaders: BTreeMap<(i32, i32), (i32, u64)>,
     /// The partitions and leader epochs for which two different leaders were reported.
     pub two_leaders: BTreeSet<(i32, i32)>,
-    /// A description of the first of those.
+    /// A description of the first conflict in `two_leaders`.
     pub first_conflict: Option<String>,
     /// The preferred leader of each partition.
     preferred: BTreeMap<i32, i32>,
@@ -48,7 +48,7 @@ pub(super) struct Said {
     committed: BTreeMap<i32, i64>,
     /// How often a committed offset decreased.
     pub committed_back: u64,
-    /// A description of the first decrease.
+    /// A description of the first decrease of a committed offset.
     pub first_regression: Option<String>,
 }
 

@@ -70,19 +70,20 @@ pub use setup::{DURABILITY_KEYS, Setup};
 
 /// The definition of a run.
 pub struct Plan {
-    /// The experiment.
     pub experiment: Experiment,
-    /// The systems under test. Those with modes alternate; each of the others runs alone.
+    /// The systems under test. Janus's modes alternate between repeats; each other system runs
+    /// alone.
     pub systems: Vec<Arc<dyn System>>,
     /// The repeat numbers, starting at 1.
     pub repeats: Vec<u32>,
     /// The output directory.
     pub folder: Folder,
-    /// Whether other systems are only measured, for comparison with Janus.
+    /// Whether the limits apply only to Janus. Other systems are then measured for comparison.
     pub limits_only_janus: bool,
-    /// Whether the other systems still run if one does not support the experiment. The verdict is unknown either way.
+    /// Whether the other systems still run if one does not support the experiment. The verdict is
+    /// unknown either way.
     pub runs_partially: bool,
-    /// The command that reproduces it.
+    /// The command that reproduces the run.
     pub invocation: Invocation,
 }
 
@@ -94,8 +95,8 @@ impl Plan {
         }
     }
 
-    /// Saves each system's definition in the output directory. Fails if saved results with the same name came from a
-    /// different system.
+    /// Saves each system's definition in the output directory. Fails if saved results with the same
+    /// name came from a different system.
     pub fn register_systems(&self) -> Result<()> {
         let secure = self.experiment.cluster.security.is_some();
         let definitions = self.systems.iter().map(|system| {
@@ -138,7 +139,7 @@ pub enum Moment<'a> {
 pub struct Results {
     /// The start time.
     pub began: jiff::ZonedDateTime,
-    /// The duration.
+    /// The duration of the run.
     pub took: Duration,
     /// The host that it ran on.
     pub host: Host,
@@ -220,7 +221,8 @@ async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results
                     match system.up().await {
                         Ok(()) => {}
                         Err(error) if results.cycles.is_empty() => return Err(error),
-                        // The results so far still get their report. `--resume` tries this repeat again.
+                        // Record the error and continue, so that earlier results are still
+                        // reported. `--resume` retries this repeat.
                         Err(error) => {
                             let repeat = repeat_of(plan, system, *repeat, topics);
                             let mut cycle = repeat::without_result(&repeat, &error);

@@ -1,4 +1,5 @@
-//! The network faults that are in effect. The state of a link follows from all faults that include it.
+//! The network faults that are in effect. The state of a link follows from all faults that include
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,12 +28,12 @@ struct Active {
 pub(super) struct NetworkFaults<'a> {
     servers: Option<&'a Network<ServerId>>,
     application: Option<&'a Network<i32>>,
-    /// By the number of the fault.
+    /// The active faults, keyed by fault number.
     active: BTreeMap<usize, Active>,
 }
 
 impl Node {
-    /// Its ID in the application's network.
+    /// The node's ID in the application proxy's network. `None` for a server that is not a broker.
     fn proxy_id(self) -> Option<i32> {
         match self {
             Self::Server(it) => (it.role == Role::Broker).then_some(it.id),
@@ -41,7 +42,8 @@ impl Node {
     }
 }
 
-/// The links between targets and peers. Targets on the same side of a network partition still reach each other.
+/// The links between targets and peers. Targets on the same side of a network partition still reach
+/// each other.
 pub(super) fn links(act: Act, targets: &BTreeSet<Node>, peers: &BTreeSet<Node>) -> Vec<Link> {
     let (is_cut, way) = match act {
         Act::Cut(way) => (true, way),

@@ -1,12 +1,13 @@
-//! The checker's self-test. One acknowledged record is removed from a copy of the history, and the checker must report
-//! that record and nothing else.
+//! The checker's self-test. One acknowledged record is removed from a copy of the history, and the
+//! checker must report that record and nothing else.
 
 use std::collections::{HashMap, HashSet};
 
 use super::cycle::{Judge, RecordPosition};
 use history::{Action, FinalRead, History, Key, Missing, Outcome, Send, Value, Verdict, check};
 
-/// Removes a record that was acknowledged and read, and compares both verdicts.
+/// Removes an acknowledged record from all polls in a copy of the history, and verifies that the
+/// checker reports it as lost.
 pub(super) fn prove(
     history: &History,
     verdict: &Verdict,
@@ -18,7 +19,8 @@ pub(super) fn prove(
     let present = |send: &&Send| {
         !verdict.missing.iter().any(|it| it.value == send.value && it.key == history.name(send.key))
     };
-    // Removing a record that is stored twice would also remove that finding.
+    // Do not pick a duplicated record, because removing it would also remove the `duplicated`
+    // finding.
     let duplicates = duplicates(history, verdict);
     let acknowledged: Vec<&Send> = history
         .operations()
@@ -46,7 +48,8 @@ pub(super) fn prove(
         judged.missing.iter().filter(|it| !verdict.missing.contains(it)).collect();
     let exactly = matches!(new.as_slice(), [one] if one.value == removed.value)
         && judged.lost.count == verdict.lost.count + 1;
-    // Any other new finding is a false positive. Without a final read, a loss cannot be told from a skip.
+    // Any other new finding is a false positive. Without a final read, a loss cannot be told from a
+    // skip.
     let expected: &[&str] = if final_read == FinalRead::Complete && verdict.skipped.count == 0 {
         &["lost"]
     } else {

@@ -1,4 +1,5 @@
-//! Reads the servers' flight recorders throughout a repeat, because a killed server loses its events.
+//! Reads the servers' flight recorders throughout a repeat, because a killed server loses its
+//! events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,18 +55,18 @@ impl Recording {
     }
 }
 
-/// The pages of one process.
+/// The flight recorder data read from one server process.
 #[derive(Debug)]
 struct Process {
-    /// The bounds on the time of the run at which the uptime was 0. Each read narrows them, so wall
-    /// clocks do not matter.
+    /// The earliest and latest possible start of the process, on the lab's clock. Each read narrows
+    /// the range, so wall clocks do not matter.
     started_us: (i64, i64),
     entries: Vec<Entry>,
     samples: Vec<(u64, Vec<ReplicaSample>)>,
     overflowed: bool,
 }
 
-/// Reads until it is ended or dropped.
+/// Polls the servers' flight recorders until it is ended or dropped.
 pub(super) struct Collector {
     is_ending: Arc<AtomicBool>,
     task: JoinSet<Recording>,
@@ -118,7 +119,7 @@ impl Reader {
         loop {
             let (is_last, sent_us) = (self.is_ending.load(Ordering::Relaxed), self.clock.now_us());
             if let Ok(Ok(mut page)) = timeout(READ_TIMEOUT, self.read(address, cursor)).await {
-                // What the first read misses is older than this repeat.
+                // Ignore an overflow on the first read: the overwritten events predate this repeat.
                 page.overflowed &= !processes.is_empty();
                 page.events
                     .retain(|it| it.event.partition().is_none_or(|it| *it.topic == self.topic));

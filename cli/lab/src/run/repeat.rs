@@ -1,4 +1,5 @@
-//! One repeat: applies a steady load, injects faults, waits for recovery, then reads back and verifies all records.
+//! One repeat: applies a steady load, injects faults, waits for recovery, then reads back and
+//! verifies all records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -50,7 +51,7 @@ const FLOWING_MS: u64 = 100;
 /// The additional time after a fault that reports cover.
 const AFTERWARDS: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(10);
-/// The examples that are kept of each kind of anomaly.
+/// The maximum number of examples kept for each kind of anomaly.
 const EXAMPLES_MAX: usize = 5;
 
 /// One repeat of an experiment on one system.
@@ -82,15 +83,15 @@ struct Evidence {
     replicas_differ: Vec<String>,
     setup: Setup,
     conditions: Conditions,
-    /// The outage of each partition, in the gap that the experiment measures.
+    /// Each partition's fault-induced stall of the operations that the experiment measures.
     outages: Vec<Option<Silence>>,
     unobserved: Unobserved,
     elections: Elections,
 }
 
 impl Repeat<'_> {
-    /// Runs the repeat, and reports progress to `told`. An error means that there is nothing to verify: the cluster was
-    /// unhealthy beforehand, or the fault could not be injected.
+    /// Runs the repeat, and reports progress to `told`. An error means that there is nothing to
+    /// verify: the cluster was unhealthy beforehand, or the fault could not be injected.
     pub(super) async fn run(
         &self,
         told: &(dyn Fn(&str) + Sync),
@@ -198,7 +199,8 @@ impl Repeat<'_> {
         let misdirected = faults.iter().any(|fault| fault.bystander.is_some());
         let limit = if misdirected { BYSTANDER_TIMEOUT } else { self.health_timeout() };
         let complete = wait_until_healthy(system, limit).await.map(|()| restored.elapsed());
-        // Only a healthy cluster proves that the topic is gone; an unhealthy one may still recover it.
+        // Only a healthy cluster proves that the topic is gone; an unhealthy one may still recover
+        // it.
         let is_gone = complete.is_ok() && topics::is_gone(system, topic).await;
         let deadline = Instant::now() + FLOW_TIMEOUT;
         let flows = || {
@@ -381,7 +383,7 @@ impl Repeat<'_> {
         let outage = outage.map(|(_, it)| it);
         let before_us =
             outage.map_or(0, |it| origin_us(faults, it).min(it.to_us).saturating_sub(it.from_us));
-        // The close-up is of the fault, even if a later stall was longer.
+        // The acknowledgement chart shows the fault's outage, even if a later stall was longer.
         let writes_resumed = outage.filter(|_| self.experiment.measure == Measure::Writes);
         let writes_resumed_us = writes_resumed.or(write).map_or(fault_us, |it| it.to_us);
         let acks = &load.acknowledgements;
@@ -482,8 +484,8 @@ fn anomalies(evidence: &Evidence, checks: &Checks) -> Vec<Anomaly> {
         .collect()
 }
 
-/// The moment from which the phases of an outage count: that of the fault nearest to its start,
-/// or of the first one that was due with it.
+/// The start time for an outage's failover phases: the injection of the fault nearest to the
+/// outage's start, or of the first fault scheduled together with that one.
 fn origin_us(faults: &[Injected], outage: Silence) -> u64 {
     let before = faults.iter().filter(|it| !it.transient && it.at_us <= outage.to_us);
     match before.clone().min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {

@@ -1,4 +1,4 @@
-//! Reduces a recording to what the report's replay shows: a bounded lane per server.
+//! Reduces a recording to the report's replay: one timeline (lane) of bounded size per server.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::recording::Recording;
 
 /// The replay starts this long before the first fault.
 const LEAD_IN_US: u64 = 1_000_000;
-/// The events nearest to the outage that a lane keeps.
+/// The maximum number of events per timeline. Those nearest to the outage are kept.
 const EVENTS_MAX: usize = 60;
 /// The approximate number of samples and heartbeats in a lane, both during and outside the outage.
 const SAMPLES: u64 = 40;
@@ -28,13 +28,13 @@ pub struct Replay {
     pub span_ms: (f64, f64),
     /// When the outage ended.
     pub outage_ms: f64,
-    /// By name, such as `broker 1` or `client`.
+    /// The timelines, keyed by a name such as `broker 1` or `client`.
     pub lanes: BTreeMap<String, Lane>,
     /// Whether events are left out or were lost.
     pub is_partial: bool,
 }
 
-/// One server, or the lab's clients.
+/// The timeline of one server, or of the lab's clients.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lane {
     /// The start, the end and the description of each fault.
@@ -119,7 +119,7 @@ impl Sources<'_> {
         }
     }
 
-    /// Keeps the last item of each interval, so that the last one before a silence survives.
+    /// Downsamples to the last item of each interval, which preserves the last item before a stall.
     fn thin<T>(&self, items: impl Iterator<Item = (u64, T)>) -> impl Iterator<Item = (f64, T)> {
         let outage_us = self.resumed_us.saturating_sub(self.fault_us);
         let near = self.fault_us.saturating_sub(outage_us / 5 + 100_000)
@@ -147,7 +147,7 @@ impl Sources<'_> {
     }
 }
 
-/// Sorts a lane's events, and drops repetitions. Returns whether it had to drop others too.
+/// Sorts events and drops repetitions. Returns whether it also truncated them to `EVENTS_MAX`.
 fn limit(events: &mut Vec<(f64, String)>, outage_ms: f64) -> bool {
     events.sort_by(|one, other| one.0.total_cmp(&other.0));
     let mut shown: BTreeMap<String, f64> = BTreeMap::new();

@@ -22,7 +22,8 @@ pub(super) enum Range {
     Retained,
 }
 
-/// The partitions whose replicas differ, and where they diverge. `directories` has each broker's log directory.
+/// The partitions whose replicas differ, and where they diverge. `directories` has each broker's
+/// log directory.
 pub(super) fn different(
     directories: &BTreeMap<i32, PathBuf>,
     topic: &str,

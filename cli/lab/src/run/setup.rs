@@ -14,11 +14,9 @@ pub const DURABILITY_KEYS: [&str; 2] = ["min.insync.replicas", "unclean.leader.e
 /// What the cluster reported before the first fault. `None` is unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
-    /// The cluster id.
     pub cluster_id: Option<String>,
     /// Brokers that clients can use.
     pub brokers: Option<usize>,
-    /// Controllers.
     pub controllers: Option<usize>,
     /// Servers of the ensemble.
     pub zookeepers: Option<usize>,

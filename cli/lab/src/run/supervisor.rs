@@ -1,4 +1,5 @@
-//! Runs the user's application behind the proxy, and keeps its process in the state that the faults require.
+//! Runs the user's application behind the proxy, and keeps its process in the state that the faults
+//! require.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use crate::system::Signal;
 /// The time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Dropping it kills the application.
+/// Manages the application's process and its proxy. Dropping it kills the application.
 pub(super) struct Supervisor {
     proxy: Proxy,
     recording: Recording,
@@ -70,7 +71,8 @@ impl Supervisor {
     }
 
     pub(super) async fn begin_fault(&self, number: usize, signal: Signal) {
-        // A restart would hide that the application had exited.
+        // Skip the fault if the application has already exited, because the restart would hide
+        // that.
         if self.exit_status().is_some() {
             return;
         }
@@ -86,7 +88,8 @@ impl Supervisor {
         }
     }
 
-    /// The lab's signals do not reach a process that a daemon has started, as in a container.
+    /// Verifies that the application's connections close. Signals do not reach a process that a
+    /// daemon has started, as in a container.
     async fn confirm_exit(&self) {
         let closed = async {
             while self.proxy.has_connections() {

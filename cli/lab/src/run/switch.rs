@@ -1,7 +1,8 @@
 //! Tracks the progress of a live mode switch in the controllers' logs.
 //!
-//! A freeze lasts about 50 ms, which is too short to query the controllers for the step and then find the server to
-//! kill. So the logs are polled every millisecond, and the server is chosen in advance.
+//! A freeze lasts about 50 ms, which is too short to query the controllers for the step and then
+//! find the server to kill. So the logs are polled every millisecond, and the server is chosen in
+//! advance.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -19,7 +20,7 @@ use crate::system::System;
 const INTERVAL: Duration = Duration::from_millis(1);
 /// How long a switch may take to reach a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Each step is logged after this prefix and the generation.
+/// The prefix of the controller log lines that report a mode switch step.
 const WORDS: &str = "Switch to generation ";
 
 /// A mode switch in progress.
@@ -43,7 +44,8 @@ struct Log {
 }
 
 impl Switch {
-    /// Starts tailing the logs. Call it just before the command runs. `old` is the active controller.
+    /// Starts tailing the logs. Call it just before the command runs. `old` is the active
+    /// controller.
     pub(super) fn begin(system: &dyn System, old: ServerId) -> Result<Self> {
         let servers = system.servers()?.into_iter().map(|(server, _)| server);
         let mut logs = Vec::new();

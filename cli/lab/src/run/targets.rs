@@ -46,7 +46,8 @@ impl Targets<'_> {
         Ok(servers)
     }
 
-    /// Resolves one target. If another fault has just stopped its servers, waits for their successors.
+    /// Resolves one target. If another fault has just stopped its servers, waits for their
+    /// successors.
     async fn look_for(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
         let deadline = Instant::now() + FIND_TIMEOUT;
         loop {

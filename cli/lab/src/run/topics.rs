@@ -12,7 +12,8 @@ use tokio::time::{sleep, timeout};
 use crate::experiment::Experiment;
 use crate::system::System;
 
-/// The maximum length of the experiment's name within a topic name, which is limited to 249 characters.
+/// The maximum length of the experiment's name within a topic name, which is limited to 249
+/// characters.
 const NAME_LENGTH_MAX: usize = 100;
 /// Partitions of one idle topic.
 const IDLE_TOPIC_PARTITIONS: u32 = 1000;
@@ -26,7 +27,7 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(super) struct Topics {
     name: String,
-    /// Random, because another run of the same experiment may use the same cluster.
+    /// A random run ID, because another run of the same experiment may use the same cluster.
     run: u32,
     idle_partitions: u32,
     replication_factor: Option<u32>,
@@ -49,8 +50,8 @@ impl Topics {
         format!("lab-{}-{repeat}-{:08x}", self.name, self.run)
     }
 
-    /// The names of the idle topics, which sort before every test topic. Janus fails partitions over in name order, so
-    /// the outage of the test topic includes the time for all of these.
+    /// The names of the idle topics, which sort before every test topic. Janus fails partitions
+    /// over in name order, so the outage of the test topic includes the time for all of these.
     pub(super) fn idle(&self) -> Vec<String> {
         let numbers = 0..self.idle_partitions.div_ceil(IDLE_TOPIC_PARTITIONS);
         numbers.map(|number| format!("lab--idle-{:08x}-{number:04}", self.run)).collect()
@@ -106,7 +107,7 @@ pub(super) async fn is_gone(system: &dyn System, topic: &str) -> bool {
     true
 }
 
-/// Deletes topics that may exist. A failure only leaves them behind.
+/// Deletes topics on a best-effort basis, ignoring errors.
 pub(super) async fn delete(system: &dyn System, names: Vec<String>) {
     if names.is_empty() {
         return;

@@ -61,7 +61,8 @@ impl Weighing<'_> {
         broken.extend(self.stopped.iter().cloned());
         broken.extend(self.faults.iter().filter_map(|fault| fault.failed.clone()));
         let bystander = self.faults.iter().find_map(|fault| Some((fault, fault.bystander?)));
-        // The lab cannot restore a broker that a command hit by mistake, and the cluster is not to blame.
+        // The lab cannot restore a broker that a command hit by mistake, and the cluster is not to
+        // blame.
         if let Some(error) = self.unhealthy.filter(|_| bystander.is_none()) {
             broken.push(format!("the cluster did not recover: {error:#}"));
         }
@@ -92,7 +93,8 @@ impl Weighing<'_> {
         if self.cut_off {
             open.push("the workload reached its record limit before the repeat ended".into());
         }
-        // For example, a consumer that stalled although a new one can read all records.
+        // Workload warnings also prevent a pass, such as a consumer that stalled although a new one
+        // can read all records.
         open.extend(self.remarks.iter().cloned());
         match open.is_empty() {
             true => (Judgement::Pass, open),

@@ -15,8 +15,8 @@
 //! pid = "docker inspect --format {{.State.Pid}} redpanda-{id}"
 //! ```
 //!
-//! Commands run in a shell, in the file's directory. Experiments create their own topics on the cluster and delete them
-//! afterwards.
+//! Commands run in a shell, in the file's directory. Experiments create their own topics on the
+//! cluster and delete them afterwards.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -40,14 +40,14 @@ use crate::publisher::lock;
 
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a cluster may take to serve once its command is done.
+/// How long the cluster may take to become healthy after the `up` command.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for the first Metadata request to an external cluster that the lab does not start.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How much of a command's output is read.
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;
-/// Characters of an id, which is part of file names.
+/// The maximum length of a system ID, which is used in file names.
 const ID_LENGTH_MAX: usize = 50;
 /// Ids that reports use for Janus.
 const RESERVED_IDS: [&str; 5] = ["janus", "raft", "raft-2", "zookeeper", "zookeeper-2"];
@@ -57,7 +57,7 @@ const RESERVED_IDS: [&str; 5] = ["janus", "raft", "raft-2", "zookeeper", "zookee
 struct File {
     name: String,
     bootstrap: String,
-    /// The path of a file as for `--command-config`, relative to this TOML file.
+    /// A client properties file, as for `--command-config`. The path is relative to this TOML file.
     #[serde(skip_serializing_if = "Option::is_none")]
     command_config: Option<PathBuf>,
     session_ms: u32,
@@ -75,24 +75,27 @@ struct File {
 /// The file that describes a cluster.
 #[derive(Debug, Clone)]
 pub struct Description {
-    /// Absolute.
+    /// The absolute path of the file.
     pub path: PathBuf,
-    /// Its content.
+    /// The TOML source.
     pub text: String,
-    /// Its settings and the directory in which its commands run. Equal for the same cluster.
+    /// The parsed settings and the commands' working directory, which together identify the
+    /// cluster.
     pub identity: serde_json::Value,
-    /// The cluster runs without the lab, so it may have other users.
+    /// Whether the cluster is already running (it has no `up` command), and so may have other
+    /// users.
     pub is_running: bool,
 }
 
-/// A cluster that is described by a file.
+/// An external cluster, controlled through the shell commands in a description file.
 #[derive(Debug)]
 pub struct Described {
     file: File,
     bootstrap: Bootstrap,
     description: Description,
     folder: PathBuf,
-    /// The pids of the running brokers, 0 if unknown. `None` while the lab is not controlling the cluster.
+    /// The pids of the running brokers, 0 if unknown. `None` while the lab is not controlling the
+    /// cluster.
     pids: Mutex<Option<BTreeMap<i32, i32>>>,
     was_reached: AtomicBool,
 }
@@ -306,7 +309,8 @@ impl System for Described {
         let command = command.with_context(|| {
             format!("{} has no command for {signal:?}", self.file.name).to_lowercase()
         })?;
-        // Before the command: if this is dropped while it runs, the broker is started again at the end.
+        // Mark the broker as down first, so that `down` restarts it even if this future is dropped
+        // during the command.
         let pid = match signal {
             Signal::Kill | Signal::Stop => {
                 lock(&self.pids).get_or_insert_default().remove_entry(&server.id)

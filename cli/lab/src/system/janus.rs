@@ -24,7 +24,7 @@ use crate::experiment::{Experiment, Timeouts, Topology};
 /// The retry backoff of a mode switch.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The shortest session that the local ensemble grants.
+/// The minimum session timeout of the local ZooKeeper ensemble.
 const ENSEMBLE_SESSION_MIN_MS: u32 = 1000;
 
 /// A Janus cluster in one of its modes.
@@ -37,18 +37,19 @@ pub struct Janus {
     /// Whether the experiment switches the mode.
     switches: bool,
     topology: Topology,
-    /// Removed at the end.
+    /// The cluster's temporary directory, deleted on drop.
     _folder: TempDir,
 }
 
 impl Janus {
-    /// Prepares one for an experiment. Nothing runs yet.
+    /// Configures a cluster for an experiment, without starting it.
     pub fn new(mode: Mode, experiment: &Experiment) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("janus-lab-").tempdir();
         let folder = folder.context("cannot create a temporary directory")?;
         let (session_ms, timeouts) = timeouts_of_janus(mode, experiment.timeouts);
         let session = experiment.cluster.session_timeout_ms.into_iter().flat_map(session_settings);
-        // With ZooKeeper, the session timeout also applies to the controller.
+        // In ZooKeeper mode the session timeout also detects a failed controller, so equal timeouts
+        // require a matching raft election timeout.
         let equal = experiment
             .cluster
             .session_timeout_ms

@@ -23,26 +23,25 @@ use super::{
 use crate::experiment::{Experiment, Timeouts, Topology};
 use crate::publisher::lock;
 
-/// How long a process may take to end.
+/// How long a process may take to exit after SIGKILL or SIGTERM.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of a `srvr` request to ZooKeeper.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A cluster of Apache Kafka.
 #[derive(Debug)]
 pub struct ApacheKafka {
     options: KafkaOptions,
     session_ms: u32,
-    /// `None` while nothing runs.
+    /// `None` while the cluster is stopped.
     cluster: Mutex<Option<KafkaCluster>>,
     network: Option<Network<ServerId>>,
     topology: Topology,
-    /// Removed at the end.
+    /// The cluster's temporary directory, deleted on drop.
     folder: TempDir,
 }
 
 impl ApacheKafka {
-    /// Prepares one for an experiment. Nothing runs yet.
+    /// Configures a cluster for an experiment, without starting it.
     pub fn new(release: KafkaRelease, experiment: &Experiment) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("janus-lab-kafka-").tempdir();
         let folder = folder.context("cannot create a temporary directory")?;
@@ -180,8 +179,9 @@ impl System for ApacheKafka {
         if let Some(network) = &self.network {
             cluster.route_through(network).await?;
         }
-        // Start the brokers last. Six JVMs that start at once starve each other on a small machine: ZooKeeper servers
-        // miss each other's votes and back off, and brokers time out waiting for them.
+        // Start the brokers last. Six JVMs that start at once starve each other on a small machine:
+        // ZooKeeper servers miss each other's votes and back off, and brokers time out waiting for
+        // them.
         let servers: Vec<ServerId> = cluster.servers().iter().map(|server| server.id).collect();
         self.network.iter().for_each(|it| self.topology.apply(it, &servers));
         for of_brokers in [false, true] {
@@ -274,7 +274,8 @@ impl System for ApacheKafka {
         let servers = self.servers().map_err(|error| format!("{error:#}"))?;
         for (server, pid) in &servers {
             if pid.is_none() {
-                // A restarted Kafka 3 broker exits while its previous ZooKeeper session is still alive.
+                // A restarted Kafka 3 broker exits while its previous ZooKeeper session is still
+                // alive.
                 self.start(*server).await.map_err(|error| format!("{error:#}"))?;
                 return Err(format!("{server} has exited"));
             }
@@ -285,7 +286,7 @@ impl System for ApacheKafka {
         super::health_by_protocol(&bootstrap, &brokers).await
     }
 
-    /// Its replicas are not equal byte by byte, so there is nothing to compare.
+    /// Always `None`, which skips the replica comparison: Kafka's replicas are not byte-identical.
     fn log_directory(&self, _broker: i32) -> Option<PathBuf> {
         None
     }

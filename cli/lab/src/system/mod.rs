@@ -1,6 +1,7 @@
 //! The clusters that an experiment can break.
 //!
-//! All of them speak the Kafka protocol. Each has its own way to start, kill and pause servers (`janus`, `kafka`).
+//! All of them speak the Kafka protocol. Each has its own way to start, kill and pause servers
+//! (`janus`, `kafka`).
 
 mod described;
 mod janus;
@@ -24,7 +25,7 @@ pub use janus::Janus;
 pub use kafka::ApacheKafka;
 pub use support::{Capabilities, cannot};
 
-/// What is done to a process.
+/// A signal to send to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
     /// SIGKILL.
@@ -40,11 +41,11 @@ pub enum Signal {
 /// A timeout that takes part in failure detection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeout {
-    /// What it is for, in the same words for every system.
+    /// A label that is the same for every system, such as `Broker failure`.
     pub purpose: String,
-    /// The key that sets it in this system.
+    /// The timeout's config key in this system.
     pub setting: String,
-    /// Its effective value.
+    /// The effective timeout.
     pub ms: u32,
 }
 
@@ -54,7 +55,7 @@ impl Timeout {
     const HEARTBEAT: &str = "Broker heartbeat";
     const FOLLOWER: &str = "Follower lag";
 
-    /// With the value in `settings`, if there is one.
+    /// Reads the timeout `setting` from `settings`, falling back to `default_ms`.
     fn of(settings: &[(String, String)], purpose: &str, setting: &str, default_ms: u32) -> Self {
         let set = settings.iter().rfind(|(key, _)| key == setting);
         let ms = set.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(default_ms);
@@ -65,10 +66,10 @@ impl Timeout {
 /// A cluster that the lab can create, inject faults into, and heal.
 #[async_trait]
 pub trait System: Send + Sync {
-    /// How files and flags name it: `raft`, `kafka-4.3`.
+    /// The system's ID in file names and flags, such as `raft`, `zookeeper` or `kafka-4.3`.
     fn id(&self) -> String;
 
-    /// How reports name it.
+    /// The system's display name.
     fn name(&self) -> String;
 
     /// The metadata mode, if it is Janus.
@@ -83,16 +84,17 @@ pub trait System: Send + Sync {
     /// The servers that it will have, and the faults that it supports. Known before it starts.
     fn capabilities(&self) -> Capabilities;
 
-    /// Makes an empty cluster and waits until it serves.
+    /// Starts an empty cluster and waits until it serves requests.
     async fn up(&self) -> Result<()>;
 
-    /// Ends every process, paused ones too, and removes the data. Does nothing where nothing runs.
+    /// Stops all processes, including paused ones, and deletes the data. A no-op if the cluster is
+    /// not running.
     async fn down(&self) -> Result<()>;
 
     /// `HOST:PORT,...` of its brokers.
     fn bootstrap(&self) -> Result<Bootstrap>;
 
-    /// Every server, and its process where one runs.
+    /// Every server, with its pid if it is running.
     fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>>;
 
     /// Every server, whether or not it runs.
@@ -109,7 +111,7 @@ pub trait System: Send + Sync {
     /// Signals one process, and waits until the signal has taken effect.
     async fn signal(&self, server: ServerId, signal: Signal) -> Result<()>;
 
-    /// Starts a server that has ended. It need not serve yet.
+    /// Restarts a stopped server. May return before the server is ready.
     async fn start(&self, server: ServerId) -> Result<()>;
 
     /// `HOST:PORT` of a server whose process the lab controls itself.
@@ -127,7 +129,8 @@ pub trait System: Send + Sync {
         Status::fetch(&self.bootstrap()?, None).await
     }
 
-    /// Whether everything runs and every replica is in sync, or what is missing.
+    /// Succeeds if all servers are running and all replicas are in sync. The error describes the
+    /// problem.
     async fn health(&self) -> Result<(), String>;
 
     /// A broker's log directory, if the lab can access it.
@@ -159,13 +162,14 @@ pub trait System: Send + Sync {
         true
     }
 
-    /// Switches live to the other mode with `janus mode switch`, and returns the new mode. Dropping the future kills
-    /// the command.
+    /// Switches live to the other mode with `janus mode switch`, and returns the new mode. Dropping
+    /// the future kills the command.
     async fn switch_mode(&self, _limit: Duration) -> Result<Mode> {
         bail!("{} does not support mode switching", self.name())
     }
 
-    /// The address at which each server's flight recorder can be read. Empty if the system has none.
+    /// The address at which each server's flight recorder can be read. Empty if the system has
+    /// none.
     fn recorders(&self) -> Vec<(ServerId, String)> {
         Vec::new()
     }
@@ -203,7 +207,8 @@ async fn health_by_protocol(bootstrap: &Bootstrap, brokers: &[i32]) -> Result<()
     healthy(&status)
 }
 
-/// The verdict of `janus status`, or its worst problem. The partitions must have been observed.
+/// Succeeds if the status is healthy, or returns its worst problem. An unknown partition state is
+/// an error.
 fn healthy(status: &Status) -> Result<(), String> {
     match (status.health, status.offline, status.under_replicated) {
         (Health::Healthy, Some(0), Some(0)) => Ok(()),
@@ -231,7 +236,8 @@ const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
 const ENSEMBLE: &str = "zookeeper.session.timeout.ms";
 const ELECTION: &str = "controller.quorum.election.timeout.ms";
 const REPLICA_LAG: &str = "replica.lag.time.max.ms";
-/// Each repeat waits for a new group to form, which takes 6 s with the default delay.
+/// A short initial rebalance delay. Each repeat waits for a new group to form, which takes 6 s with
+/// the default.
 const REBALANCE_DELAY: (&str, u32) = ("group.initial.rebalance.delay.ms", 300);
 
 /// The settings for `cluster.session_timeout_ms`, with six heartbeats per session as in `janus up`.
@@ -245,7 +251,8 @@ fn timeouts_of_janus(mode: Mode, timeouts: Timeouts) -> (u32, Vec<(&'static str,
         Timeouts::Responsive => (3000, Vec::new()),
         Timeouts::Equal => (3000, [ELECTION, SESSION, ENSEMBLE].map(|key| (key, 3000)).to_vec()),
         Timeouts::Default => {
-            // Kafka's defaults. With ZooKeeper, a broker's liveness is that of its ZooKeeper session.
+            // Kafka's defaults. With ZooKeeper, a broker's liveness is that of its ZooKeeper
+            // session.
             let session = if mode == Mode::ZooKeeper { 18_000 } else { 9000 };
             let brokers = [(SESSION, session), (HEARTBEAT, 2000), (ENSEMBLE, 18_000)];
             (session, brokers.into_iter().chain([(ELECTION, 1000)]).collect())

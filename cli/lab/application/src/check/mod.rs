@@ -13,7 +13,7 @@ use crate::event::{Entry, Event, Expectations, FindingKind, History, Log, Partit
 
 pub use verdict::{Cause, Finding, Latency, Verdict};
 
-/// What the checks of all partitions share.
+/// The history, indexed for the checks of all partitions.
 #[derive(Default)]
 struct Evidence<'a> {
     expected: Expectations,
@@ -21,7 +21,8 @@ struct Evidence<'a> {
     client_ids: BTreeMap<u64, &'a str>,
     /// Whether a transaction committed, by producer ID, epoch and time.
     transaction_ends: BTreeMap<(i64, i16, u64), bool>,
-    /// Waits count from here, so that the application's startup is not an outage.
+    /// The time of the first fault. Latencies count from here, so that the application's startup is
+    /// not an outage.
     first_fault_us: Option<u64>,
     last_stop_us: Option<u64>,
 }
@@ -114,7 +115,7 @@ fn index<'a>(history: &'a History, verdict: &mut Verdict) -> Evidence<'a> {
 }
 
 impl Evidence<'_> {
-    /// The part of a wait that lies after the first fault.
+    /// The length of the part of `from_us..to_us` that follows the first fault.
     fn wait_us(&self, from_us: u64, to_us: u64) -> Option<u64> {
         to_us.checked_sub(from_us.max(self.first_fault_us?))
     }

@@ -56,7 +56,8 @@ pub(super) fn check(
                 _ => {}
             }
         }
-        // Without an output that followed its commit, the application may just have dropped records.
+        // Blame early offset commits only if some output was sent after the commit of its input
+        // offset. Otherwise the application may just have dropped records.
         let commits_first = log.records.iter().any(|it| {
             let commit = commit_times.range(it.offset.saturating_add(1)..).next();
             commit.is_some_and(|(_, at_us)| Some(at_us) < first_sent_us.get(&it.key))

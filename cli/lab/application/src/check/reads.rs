@@ -10,7 +10,7 @@ use crate::event::{Entry, Event, Log, State};
 #[derive(Clone, Copy, Default)]
 pub(super) struct Delivery {
     pub count: u32,
-    /// Whether the consumer moved past it without receiving it.
+    /// Whether the consumer moved past the record without receiving it.
     pub is_skipped: bool,
     acknowledged_us: Option<u64>,
     first_us: Option<u64>,
@@ -100,7 +100,7 @@ pub(super) fn check(
     deliveries
 }
 
-/// Where the offsets `from..to` are in the log's records.
+/// The index range in `log.records` of the offsets `from..to`.
 fn indexes(log: &Log, from: i64, to: i64) -> Range<usize> {
     let index = |offset| log.records.partition_point(|it| it.offset < offset);
     index(from)..index(to.max(from))

@@ -1,4 +1,4 @@
-//! Each planted mistake must give its finding with its cause, and nothing else.
+//! Each injected client bug must produce exactly the expected finding and cause.
 
 use history::Judgement;
 

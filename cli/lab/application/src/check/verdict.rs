@@ -32,11 +32,11 @@ pub struct Finding {
     pub count: u64,
     pub cause: Option<Cause>,
     pub example: String,
-    /// The experiment accepts this kind.
+    /// Whether `application.allow` accepts this kind of finding, so that it does not fail the run.
     pub allowed: bool,
 }
 
-/// The mistake in the client that explains a finding.
+/// The client bug or misconfiguration that explains a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
@@ -92,7 +92,7 @@ impl Verdict {
 }
 
 impl Finding {
-    /// For example, `3 records duplicated`.
+    /// A short description, such as `3 records duplicated`.
     pub fn summary(&self) -> String {
         let (noun, what) = match self.kind {
             FindingKind::Lost => ("acknowledged record", "lost"),

@@ -1,14 +1,14 @@
 //! Compares what the application produced to a partition with the partition's log.
 //!
-//! Equal records are legal. A record counts as a retry only if an earlier attempt with the same content and timestamp
-//! was not acknowledged.
+//! Equal records are legal. A record counts as a retry only if an earlier attempt with the same
+//! content and timestamp was not acknowledged.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use super::{Cause, Evidence, FindingKind, Verdict};
 use crate::event::{Digest, Entry, Event, Log, Produce, State};
 
-/// A wait for a former leader is too short to be a cause below this.
+/// A request must wait this long on a former leader before the request timeout is blamed.
 const STALE_WAIT_MIN_US: u64 = 1_000_000;
 
 /// A batch, with the time at which its outcome was known.
@@ -59,7 +59,8 @@ fn merge_retries<'a>(attempts: &[Attempt<'a>]) -> Vec<Write<'a>> {
     let mut unacknowledged: HashMap<(Digest, i64), VecDeque<usize>> = HashMap::new();
     let mut acknowledged_sequences = HashSet::new();
     for &(at_us, batch) in attempts {
-        // A client may time out just as the response arrives.
+        // Skip the retry of an acknowledged batch: a client may time out just as the response
+        // arrives.
         if acknowledged_sequences.contains(&batch.producer) {
             continue;
         }
@@ -88,7 +89,8 @@ fn merge_retries<'a>(attempts: &[Attempt<'a>]) -> Vec<Write<'a>> {
     writes
 }
 
-/// The periods in which a request waited for a broker while another one was the leader, as start and end.
+/// The periods in which a request waited for a broker while another one was the leader, as start
+/// and end.
 fn stale_waits(entries: &[&Entry], attempts: &[Attempt<'_>]) -> BTreeMap<u64, u64> {
     let leaders = Vec::from_iter(entries.iter().filter_map(|entry| match entry.event {
         Event::Leader { broker, .. } => Some((entry.at_us, broker)),
@@ -131,7 +133,8 @@ impl Checker<'_> {
 
     fn find_lost(&mut self, mut copies: HashMap<Digest, usize>) {
         let (log, mut claimed) = (self.log, HashSet::new());
-        // If two writes were acknowledged with one offset, the later one has replaced the earlier one.
+        // If two writes were acknowledged with one offset, the later one has replaced the earlier
+        // one.
         for write in self.writes.iter().rev() {
             let (at_us, batch) = write.last;
             let is_lost = match write.offset.map(|offset| (offset, log.at(offset))) {
@@ -165,7 +168,7 @@ impl Checker<'_> {
         ends.next().is_some_and(|(_, committed)| *committed)
     }
 
-    /// Finds the records in the log beyond those that the application meant to produce.
+    /// Finds duplicates in the log, and records that bypassed the proxy.
     fn find_surplus(&mut self) {
         let mut meant: HashMap<Digest, (usize, Option<&Write<'_>>)> = HashMap::new();
         for write in self.writes {
@@ -196,7 +199,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Only records that were first sent on one connection have a known order.
+    /// Finds records that are stored out of send order. That order is known only among records that
+    /// were first sent on the same connection.
     fn find_reordered(&mut self, copies: &HashMap<Digest, usize>) {
         let mut lowest_later: HashMap<u64, i64> = HashMap::new();
         for write in self.writes.iter().rev().filter(|it| copies.get(&it.digest) == Some(&1)) {
@@ -219,7 +223,8 @@ impl Checker<'_> {
     fn measure(&mut self, stale_waits: &BTreeMap<u64, u64>) -> Vec<u64> {
         let (expected, mut latencies) = (&self.evidence.expected, Vec::new());
         for write in self.writes {
-            // A producer without a connection sends nothing, so only the timestamp shows when the record was created.
+            // A producer without a connection sends nothing, so only the timestamp shows when the
+            // record was created.
             let created_ms = u64::try_from(write.timestamp.saturating_sub(expected.start_unix_ms));
             let from_us =
                 write.first.sent_us.min(created_ms.unwrap_or(u64::MAX).saturating_mul(1000));

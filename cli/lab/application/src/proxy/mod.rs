@@ -30,7 +30,7 @@ const CONNECTIONS_MAX: usize = 1000;
 const READ_BYTES: usize = 16 << 10;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 
-/// Its connections end when it is dropped.
+/// The recording proxy between the application and the brokers. Dropping it closes its connections.
 #[derive(Debug)]
 pub struct Proxy {
     shared: Arc<Shared>,
@@ -44,17 +44,18 @@ struct Shared {
     /// The proxy's port for each broker.
     ports: BTreeMap<i32, u16>,
     topic_names: Mutex<BTreeMap<Uuid, String>>,
-    /// For each entry, the next successful response of that API is lost.
+    /// Pending faults: each entry drops the next successful response of that API.
     to_lose: watch::Sender<Vec<ApiKey>>,
     last_connection: AtomicU64,
     open_connections: Semaphore,
 }
 
 impl Proxy {
-    /// The application's end of a link. The other end is a broker ID.
+    /// The node ID of the application in `network`. All other nodes are broker IDs.
     pub const APPLICATION: i32 = -1;
 
-    /// Starts a proxy for brokers with these IDs and addresses. The first one gets `first_port`, if it is not 0.
+    /// Starts a proxy for brokers with these IDs and addresses. The first one gets `first_port`, if
+    /// it is not 0.
     pub async fn start(
         brokers: &BTreeMap<i32, String>,
         mut first_port: u16,
@@ -97,8 +98,8 @@ impl Proxy {
         &self.network
     }
 
-    /// Closes a connection in place of the next successful response of `api`. Returns false if there was none within
-    /// `limit`.
+    /// Drops the next successful response of `api` and closes its connection. Returns false if
+    /// there was no such response within `limit`.
     pub fn lose_response(
         &self,
         api: ApiKey,
@@ -125,7 +126,7 @@ impl Proxy {
 }
 
 impl Shared {
-    /// Whether a response of `api` is to be lost. It is true once for each fault.
+    /// Removes one pending fault that drops a response of `api`. Returns whether there was one.
     fn take_loss(&self, api: ApiKey) -> bool {
         self.to_lose.send_if_modified(|apis| {
             apis.iter().position(|it| *it == api).map(|index| apis.remove(index)).is_some()

@@ -66,7 +66,8 @@ pub(super) struct Session<'a> {
     broker: i32,
     is_new: bool,
     pending: VecDeque<Pending>,
-    /// A fetch session omits the offsets that have not changed.
+    /// The last fetch offset of each partition, kept because incremental fetches omit unchanged
+    /// offsets.
     fetch_offsets: BTreeMap<Partition, i64>,
 }
 
@@ -169,7 +170,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Returns the frame for the application.
+    /// Records a broker's response, and returns the frame to forward to the application.
     pub(super) fn response(&mut self, frame: Bytes) -> Result<Bytes> {
         let mut pending = self.pending.pop_front().ok_or(SessionError::Unrequested)?;
         let replaced = self.complete(&mut pending, &frame);
@@ -177,7 +178,8 @@ impl<'a> Session<'a> {
         Ok(replaced?.unwrap_or(frame))
     }
 
-    /// Adds the response to the request's events. Returns another frame if the response has to change.
+    /// Adds the response to the request's events. Returns another frame if the response has to
+    /// change.
     fn complete(&self, pending: &mut Pending, frame: &Bytes) -> Result<Option<Bytes>> {
         let (api, mut replaced) = (pending.api, None);
         let deliver = |succeeded: bool| match succeeded && self.shared.take_loss(api) {
@@ -268,11 +270,12 @@ impl<'a> Session<'a> {
         Ok(replaced)
     }
 
-    /// Changes the responses that tell a client where to connect and what to send.
+    /// Rewrites the broker addresses or the supported API versions in a response.
     fn rewrite(&self, pending: &Pending, frame: &Bytes) -> Result<Option<Bytes>> {
         let frame = match pending.api {
             ApiKey::ApiVersions => {
-                // A broker rejects a version that it does not know in the format of version 0.
+                // An UNSUPPORTED_VERSION response is encoded as version 0 and may not decode.
+                // Forward it unchanged.
                 let response = pending.decode::<ApiVersionsRequest>(frame).ok();
                 let Some(mut response) = response.filter(|it| it.error_code == 0) else {
                     return Ok(None);

@@ -1,6 +1,7 @@
 //! The page of one experiment. Every sentence follows from the data.
 //!
-//! `verdict` has the result and its evidence, `results` the measurements, and `setup` the conditions.
+//! `verdict` has the result and its evidence, `results` the measurements, and `setup` the
+//! conditions.
 
 mod conditions;
 mod latency;
@@ -18,7 +19,7 @@ use super::page::{Cell, Frame, not_covered, who};
 use crate::experiment::{Experiment, Measure};
 use history::Judgement;
 
-/// Everything the page is made from.
+/// The inputs of the HTML report of one experiment.
 pub(super) struct Single<'a> {
     pub report: &'a Report,
     pub experiment: &'a Experiment,
@@ -26,7 +27,7 @@ pub(super) struct Single<'a> {
 
 type Median<'a> = (&'a SystemReport, &'a MedianRepeat);
 
-/// What a measure is called.
+/// The display name of a `Measure`.
 pub(super) fn gap_of(measure: Measure) -> &'static str {
     match measure {
         Measure::Writes => "write gap",
@@ -36,7 +37,7 @@ pub(super) fn gap_of(measure: Measure) -> &'static str {
     }
 }
 
-/// The head of a table's column for a system.
+/// The table column header for a system.
 fn column(system: &SystemReport) -> Cell {
     Cell::number(who(&system.id, &system.name))
 }

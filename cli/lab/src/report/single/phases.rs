@@ -1,4 +1,4 @@
-//! Where the time of the outage went, and in which phase the systems differ.
+//! The report section that breaks an outage down by failover phase and compares the systems.
 
 use client::words::list;
 use critical_path::Phase;
@@ -71,7 +71,7 @@ fn difference(one: Explained<'_>, other: Explained<'_>) -> Option<String> {
     Some(format!("These two repeats differ most in {}: {one}, and {other}.", phase.label().0))
 }
 
-/// The settings, each with its value if the conditions have it.
+/// Formats the settings that limit a step's duration, with their values where known.
 pub(super) fn bounds(system: &SystemReport, settings: &[String]) -> Option<String> {
     let value = |key: &String| {
         let conditions = system.conditions.as_ref()?;

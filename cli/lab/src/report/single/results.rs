@@ -174,7 +174,8 @@ impl Single<'_> {
     }
 }
 
-/// How the two modes compare, and how certain that is. `systems` is not empty.
+/// A sentence that compares the stalls in raft and ZooKeeper mode, with a confidence interval if
+/// possible. `systems` must not be empty.
 fn difference(systems: &[(&SystemReport, &[f64])]) -> String {
     let of = |id: &str| systems.iter().find(|(system, _)| system.id == id).map(|(_, gaps)| *gaps);
     let modes = systems

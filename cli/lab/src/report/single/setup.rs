@@ -24,7 +24,7 @@ fn pairs(all: &[(String, String)]) -> Markup {
     properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }
 
-/// What the cluster reported about itself.
+/// The server counts and topic configuration that the cluster reported.
 fn cluster(system: &SystemReport) -> Markup {
     let setup = &system.setup;
     if setup.brokers.is_none() {

@@ -72,7 +72,7 @@ impl Single<'_> {
         hero(report.verdict, "", &finding, more)
     }
 
-    /// What a pass means, and the main figure of each system.
+    /// The summary of a passed run: the checks that held, and each system's median stall.
     fn summary(&self) -> Markup {
         let measure = self.experiment.measure;
         let explained = match measure {

@@ -1,4 +1,5 @@
-//! The results of the standard set: both modes in each experiment, and how certain each difference is.
+//! The results of the standard suite: raft compared with ZooKeeper mode in each experiment, with
+//! confidence intervals.
 
 mod page;
 
@@ -13,52 +14,52 @@ use history::Judgement;
 
 /// Ratios up to this count as no difference. The threshold was fixed before any run.
 const BAND: f64 = 1.2;
-/// With fewer repeats a comparison is inconclusive, however similar they are.
+/// With fewer repeats than this, a comparison is inconclusive even if their results agree.
 const REPEATS_MIN: usize = 4;
 
 /// The final report of the standard suite.
 #[derive(Debug, Clone, Serialize)]
 pub struct Suite {
-    /// `suite`.
+    /// Always `suite`.
     pub experiment: &'static str,
-    /// Of all repeats of all experiments.
+    /// The combined verdict of all experiments.
     pub verdict: Judgement,
     /// All repeats of all experiments.
     pub runs: Vec<Run>,
-    /// The page that shows all this.
+    /// The path of the HTML report.
     pub report: PathBuf,
-    /// Both modes, experiment by experiment.
+    /// The comparison of raft and ZooKeeper mode for each experiment.
     pub experiments: Vec<Compared>,
     /// The comparisons that ran with each system's default timeouts.
     pub delivered: Vec<Compared>,
-    /// What this does not show.
+    /// Caveats: what this run did not test or could not observe.
     pub not_shown: Vec<NotShown>,
-    /// The command that reproduces it.
+    /// The command that reproduces the run.
     pub command: String,
     #[serde(skip)]
     reports: Vec<Report>,
 }
 
-/// One experiment with both modes.
+/// The comparison of raft and ZooKeeper mode in one experiment.
 #[derive(Debug, Clone, Serialize)]
 pub struct Compared {
-    /// Its name.
+    /// The experiment's name.
     pub experiment: String,
-    /// What happens.
+    /// A short description of the experiment.
     pub about: String,
-    /// What was measured.
+    /// The kind of unavailability by which systems are compared.
     pub measure: Measure,
-    /// Of all its repeats.
+    /// The combined verdict of all repeats.
     pub verdict: Judgement,
-    /// The median gap.
+    /// The median of the repeats' longest stalls in raft mode.
     pub raft_ms: f64,
-    /// The median gap.
+    /// The median of the repeats' longest stalls in ZooKeeper mode.
     pub zookeeper_ms: f64,
-    /// ZooKeeper's divided by raft's.
+    /// `zookeeper_ms` divided by `raft_ms`.
     pub ratio: f64,
     /// The lower bound of the ratio's 95 % confidence interval.
     pub low: f64,
-    /// The upper bound of that interval.
+    /// The upper bound of the ratio's 95 % confidence interval.
     pub high: f64,
     /// Whether the modes differ.
     pub answer: Answer,
@@ -116,7 +117,8 @@ impl Compared {
 }
 
 impl Suite {
-    /// Combines the reports of all experiments. `delivered` has those that ran with default timeouts.
+    /// Combines the reports of all experiments. `delivered` has those that ran with default
+    /// timeouts.
     pub fn new(
         reports: Vec<Report>,
         delivered: &[Report],

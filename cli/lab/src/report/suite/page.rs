@@ -1,4 +1,4 @@
-//! The page of the standard set.
+//! The HTML report of the standard suite.
 
 use client::words::{count, plural, thousands};
 use maud::{Markup, html};
@@ -15,7 +15,7 @@ use crate::run::cycle::Unobserved;
 use history::Judgement;
 
 impl Suite {
-    /// The whole page.
+    /// Renders the complete HTML report.
     pub fn page(&self) -> String {
         let seconds: u64 = self.reports.iter().map(|report| report.seconds).sum();
         let began = self.reports.first().map(|report| report.began.clone()).unwrap_or_default();
@@ -187,7 +187,8 @@ impl Suite {
         section("equal", "Test conditions", body)
     }
 
-    /// A leader that hangs, with the default timeouts of each mode.
+    /// The section on the write stall that a paused leader causes with each mode's default
+    /// timeouts.
     fn hangs(&self) -> Markup {
         let Some(default) = self.delivered.first() else { return html! {} };
         let equal = self.experiments.iter().find(|it| it.experiment == default.experiment);
@@ -270,7 +271,7 @@ fn interval(it: &Compared, scale: Scale, ticks: &[f64]) -> Markup {
     }
 }
 
-/// How many times as long.
+/// Formats a ratio, such as `2.5×`.
 fn times(ratio: f64) -> String {
     match ratio {
         9.95.. => format!("{ratio:.0}×"),

@@ -18,50 +18,49 @@ use history::Judgement;
 pub struct SweepReport {
     /// The experiment's name.
     pub experiment: String,
-    /// What happened, in a few words.
+    /// A short description of the experiment.
     pub about: String,
-    /// Of all repeats with all values.
+    /// The combined verdict of the whole sweep.
     pub verdict: Judgement,
     /// The key that was varied.
     pub setting: String,
-    /// The page that shows all this.
+    /// The path of the HTML report.
     pub report: PathBuf,
-    /// The command that reproduces it.
+    /// The command that reproduces the run.
     pub command: String,
-    /// Whether it was stopped before its end.
+    /// Whether the sweep was stopped before it completed.
     pub interrupted: bool,
-    /// One for each value that was run.
+    /// The results for each value of the setting that was run.
     pub points: Vec<Point>,
-    /// One for each metric.
+    /// One plot per metric.
     pub plots: Vec<Plot>,
-    /// What this does not show.
+    /// Caveats: what this run did not test or could not observe.
     pub not_shown: Vec<NotShown>,
-    /// In the order of `points`.
+    /// The full report for each entry of `points`, in the same order.
     #[serde(skip)]
     pub(super) reports: Vec<Report>,
 }
 
-/// The run with one value.
+/// The results for one value of the varied setting.
 #[derive(Debug, Clone, Serialize)]
 pub struct Point {
     /// The value of the setting.
     pub value: String,
-    /// Of its repeats.
+    /// The combined verdict of the repeats with this value.
     pub verdict: Judgement,
-    /// Its own page.
+    /// The path of the HTML report for this value.
     pub report: PathBuf,
-    /// Its repeats.
+    /// The repeats with this value.
     pub runs: Vec<Run>,
 }
 
-/// One metric against the setting.
+/// One metric as a function of the varied setting.
 #[derive(Debug, Clone, Serialize)]
 pub struct Plot {
-    /// What is plotted.
     pub metric: Metric,
     /// `ms`, `s`, `MB` or `count`.
     pub unit: &'static str,
-    /// One for each system.
+    /// One series per system.
     pub series: Vec<Series>,
 }
 
@@ -70,18 +69,19 @@ pub struct Plot {
 pub struct Series {
     /// The system's id.
     pub id: String,
-    /// Its name.
+    /// The system's display name.
     pub name: String,
     /// The results of the conclusive repeats that observed the metric.
     pub samples: Vec<Vec<f64>>,
     /// `null` where there is no sample.
     pub medians: Vec<Option<f64>>,
-    /// The ensemble's part of memory or CPU time; otherwise `null`.
+    /// The ZooKeeper ensemble's median memory or CPU time. `null` for other metrics, or without
+    /// ZooKeeper.
     pub zookeeper_medians: Vec<Option<f64>>,
 }
 
 impl Metric {
-    /// Its name in experiment files, its title, its unit and its explanation.
+    /// The metric's name in experiment files, title, unit and explanation.
     fn words(self) -> [&'static str; 4] {
         match self {
             Self::Outage => ["outage", "Outage", "ms", "the gap that the fault caused"],
@@ -122,7 +122,7 @@ impl Metric {
         }
     }
 
-    /// Its name in experiment files.
+    /// The metric's name in experiment files.
     pub fn name(self) -> &'static str {
         self.words()[0]
     }
@@ -234,7 +234,7 @@ impl SweepReport {
 }
 
 impl Point {
-    /// The name of the directory for a value. Its position keeps different values apart.
+    /// The output directory name for a sweep value. The index keeps sanitized names unique.
     pub fn directory(index: usize, value: &str) -> String {
         let legal = |it: char| if it.is_ascii_alphanumeric() || it == '.' { it } else { '-' };
         format!("{}-{}", index + 1, value.chars().map(legal).take(50).collect::<String>())

@@ -1,4 +1,4 @@
-//! The page of a sweep.
+//! The HTML report of a parameter sweep.
 
 use client::words::{count, list, plural, thousands};
 use maud::{Markup, html};
@@ -11,7 +11,7 @@ use crate::run::cycle::Unobserved;
 use history::Judgement;
 
 impl SweepReport {
-    /// The whole page.
+    /// Renders the complete HTML report.
     pub(in crate::report) fn page(&self) -> String {
         let seconds: u64 = self.reports.iter().map(|report| report.seconds).sum();
         let first = self.reports.first();

@@ -6,16 +6,17 @@ use super::{Plot, Point, Series, SweepReport};
 use crate::report::charts::{Scale, horizontal, mark, number, percent, plot, round_step, text};
 use crate::report::page::{MARKS, PLOT_STYLE, style_of};
 
-/// Of the plot area, in pixels.
+/// The height of the plot area, in pixels.
 const HEIGHT: f64 = 240.0;
 /// An axis is logarithmic if its values span this factor.
 const LOG_FACTOR: f64 = 8.0;
-/// The part of the width before the first value and after the last one.
+/// The margin at each end of the x axis, as a fraction of its width.
 const MARGIN: f64 = 0.1;
-/// Pixels between the marks of two systems at one value.
+/// The horizontal offset in pixels that keeps the markers of two systems from overlapping.
 const DODGE: f64 = 8.0;
 
-/// Where the values lie, from 0 to 1, and whether they are numbers, which a line may connect.
+/// The x position of each sweep value, from 0 to 1, and whether the axis is numeric, so that a line
+/// may connect the points.
 fn positions(points: &[Point]) -> (Vec<f64>, bool) {
     let numbers = points.iter().map(|it| it.value.parse().ok().filter(|it: &f64| it.is_finite()));
     let numbers: Vec<f64> = numbers.collect::<Option<_>>().unwrap_or_default();
@@ -44,7 +45,7 @@ impl Plot {
         (Scale::linear(0.0, high * 1.1), ticks.collect())
     }
 
-    /// What the marks mean.
+    /// The caption that explains the metric and the markers.
     pub(super) fn detail(&self) -> String {
         let scale = if self.scale().0.log { ", log scale" } else { "" };
         format!("{}; medians, with a pale mark for each repeat{scale}", self.metric.words()[3])
@@ -115,7 +116,8 @@ impl SweepReport {
         let mut line: Vec<(f64, Option<f64>)> =
             xs.iter().copied().zip(series.medians.clone()).collect();
         line.sort_by(|one, other| one.0.total_cmp(&other.0));
-        // With two systems, the higher figure is on the left of its mark, and the lower one on the right.
+        // With two systems, label the higher value to the left of its marker, and the lower one to
+        // the right.
         let label_at = |index: usize| {
             let own = (series.medians[index], position == 0);
             let mut all = of.series.iter().enumerate();

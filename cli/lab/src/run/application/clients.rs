@@ -1,4 +1,4 @@
-//! The lab's own clients beside an application. They connect to the brokers directly.
+//! The clients that the lab runs alongside a user application. They bypass the proxy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,8 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Returns when every partition has a record, so that the application always starts with a backlog.
+    /// Returns when every partition has a record, so that the application always starts with a
+    /// backlog.
     pub(super) async fn start(
         system: &dyn System,
         experiment: &Experiment,
@@ -87,7 +88,7 @@ impl Input {
 /// Records each new leader epoch. It never returns.
 pub(super) async fn watch_leaders(bootstrap: Bootstrap, recording: Recording) {
     let mut epochs = BTreeMap::new();
-    // An isolated broker has old metadata, so the brokers are asked in turn.
+    // Query the brokers round-robin, because an isolated broker has stale metadata.
     for broker in bootstrap.split(',').cycle() {
         sleep(LEADERS_INTERVAL).await;
         let request =

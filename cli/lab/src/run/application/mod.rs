@@ -28,11 +28,11 @@ pub struct ApplicationRun {
     pub name: String,
     /// The repeat number, starting at 1.
     pub repeat: u32,
-    /// Covers the records, the faults, the application's exit and `verify`.
+    /// The combined verdict on the records, the faults, the application's exit status and `verify`.
     pub verdict: Judgement,
     /// Why the repeat did not pass.
     pub reasons: Vec<String>,
-    /// What the history shows.
+    /// The checker's findings on the produced and consumed records.
     #[serde(flatten)]
     pub records: Verdict,
     /// The injected faults.
@@ -57,7 +57,8 @@ pub async fn run(
             for system in &plan.systems {
                 let run = one(plan, system, *number, told).await?;
                 told(Moment::ApplicationEnds(&run));
-                // Whatever kept the application from starting would do so again.
+                // Skip the remaining repeats if the application did not start, because they would
+                // fail the same way.
                 let has_started = !run.faults.is_empty();
                 runs.push(run);
                 system.down().await?;

@@ -1,4 +1,5 @@
-//! One repeat: starts the application, injects the faults, lets it catch up, and reads everything back.
+//! One repeat: starts the application, injects the faults, lets it catch up, and reads everything
+//! back.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,7 +22,8 @@ use crate::run::supervisor::{self, Supervisor};
 use crate::run::targets::Targets;
 use crate::system::System;
 
-/// Above the 45 s for which a group waits for a killed member, and librdkafka's request timeout of 60 s.
+/// The default of `application.timeout_s`. It exceeds the consumer session timeout (45 s) and
+/// librdkafka's request timeout (60 s).
 const DEFAULT_TIMEOUT_S: u32 = 90;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The application has finished its output when it has written nothing for this long.
@@ -211,7 +213,8 @@ impl<'a> Repeat<'a> {
             let consumed = self.wait_for(application, Progress::has_consumed_input).await;
             consumed.context("the application did not consume and commit all input; lower load.rate if it is slow")?;
         }
-        // A backlog in the application is not visible, so it gets time to send one.
+        // The proxy cannot see records buffered in the application, so wait until its output is
+        // idle.
         let (caught_up_us, output) = (
             self.recording.now_us(),
             self.experiment.application.output.as_deref().unwrap_or_default(),
