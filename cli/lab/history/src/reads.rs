@@ -1,6 +1,8 @@
-//! Checks that each consumer reads in offset order, and that neither a consumer nor the group leaves a record out.
+//! Checks that each consumer reads in offset order, and that neither a consumer nor the group
+//! leaves a record out.
 //!
-//! All processes that subscribe count as one group. It must receive every record between its first and its last.
+//! All processes that subscribe count as one group. It must receive every record between its first
+//! and its last.
 
 use std::collections::HashMap;
 
@@ -9,7 +11,7 @@ use super::{Action, FinalRead, History, Key, Operation, Outcome, Verdict};
 
 #[derive(Default)]
 struct Consumer {
-    /// The position in the version order of the last record read from each key.
+    /// For each partition, the index in `KeyVersions::slots` of the last record read.
     places: HashMap<Key, usize>,
     subscribed: bool,
 }
@@ -18,7 +20,8 @@ struct Consumer {
 struct Log<'a> {
     name: &'a str,
     versions: &'a KeyVersions,
-    /// The positions that a consumer must not skip, sorted. A record that no consumer read counts as lost instead.
+    /// The positions that a consumer must not skip, sorted. A record that no consumer read counts
+    /// as lost instead.
     required: Vec<usize>,
     /// Whether a member of the group received the record, or was already reported for skipping it.
     delivered: Vec<bool>,
@@ -78,8 +81,8 @@ fn follow(
         let log = &mut logs[poll.key as usize];
         let earlier_poll = within.get(&poll.key).copied();
         let mut previous = earlier_poll.or_else(|| consumer.places.get(&poll.key).copied());
-        // A group member's position may jump between two operations. Within one operation it may not, unless its
-        // assignment changed meanwhile.
+        // A group member's position may jump between two operations. Within one operation it may
+        // not, unless its assignment changed meanwhile.
         let mut may_jump = poll.rebalanced || (earlier_poll.is_none() && consumer.subscribed);
         for (offset, value) in &poll.records {
             let to = log.versions.place_of_offset(*offset);
@@ -106,7 +109,7 @@ fn follow(
 }
 
 impl Log<'_> {
-    /// The required positions strictly between `from` and `to`.
+    /// The log positions strictly between `from` and `to` that a consumer must not skip.
     fn required_between(&self, from: usize, to: usize) -> &[usize] {
         let later = &self.required[self.required.partition_point(|it| *it <= from)..];
         &later[..later.partition_point(|it| *it < to)]

@@ -1,14 +1,15 @@
 //! Checks `read_uncommitted` consumers.
 //!
-//! They may see open and aborted transactions, so their reads prove no commit and stay out of the version order. They
-//! must still agree with it: one value per offset, in order, and no committed record left out.
+//! They may see open and aborted transactions, so their reads prove no commit and stay out of the
+//! version order. They must still agree with it: one value per offset, in order, and no committed
+//! record left out.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::versions::KeyVersions;
 use super::{Action, History, Key, Outcome, Poll, Value, Verdict};
 
-/// One key as `read_uncommitted` consumers see it.
+/// One partition as `read_uncommitted` consumers see it.
 struct Log<'a> {
     name: &'a str,
     versions: &'a KeyVersions,

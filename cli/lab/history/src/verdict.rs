@@ -12,7 +12,7 @@ const EXAMPLES_MAX: usize = 5;
 /// The count and the first examples of one kind of anomaly.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// How often it was seen.
+    /// The number of occurrences of the anomaly.
     pub count: u64,
     /// Descriptions of the first occurrences.
     pub examples: Vec<String>,
@@ -34,11 +34,10 @@ const MISSING_MAX: usize = 1000;
 /// A record that must be in the log and is not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Missing {
-    /// The name of its key.
+    /// The partition name, such as `orders-0`.
     pub key: String,
     /// The acknowledged offset.
     pub offset: Option<i64>,
-    /// The record's value.
     pub value: Value,
 }
 
@@ -67,17 +66,18 @@ pub struct Verdict {
     pub failed: u64,
     /// Records that polls returned, repeats included.
     pub records_read: u64,
-    /// Different values among them.
+    /// The number of distinct values that successful `read_committed` polls returned.
     pub values_read: u64,
 
     /// Values that must be in the log and are not.
     pub lost: Finding,
-    /// The first thousand of them.
+    /// The first `MISSING_MAX` lost records.
     #[serde(skip)]
     pub missing: Vec<Missing>,
-    /// Values at more than one offset of a key.
+    /// Values that appear at more than one offset of a partition.
     pub duplicated: Finding,
-    /// Ordering violations: a producer's records out of send order, or a consumer that moved backwards.
+    /// Ordering violations: a producer's records out of send order, or a consumer that moved
+    /// backwards.
     pub reordered: Finding,
     /// Values that were read but never produced.
     pub phantom: Finding,
@@ -85,7 +85,8 @@ pub struct Verdict {
     pub inconsistent: Finding,
     /// Values read although their send certainly failed.
     pub aborted_read: Finding,
-    /// Readers that jumped over records of the log, and ranges of records that no member of the group received.
+    /// Readers that jumped over records of the log, and ranges of records that no member of the
+    /// group received.
     pub skipped: Finding,
     /// Values read before their commit was requested, by their own transaction or by a consumer.
     pub precommitted_read: Finding,
@@ -95,7 +96,7 @@ pub struct Verdict {
     pub fenced_commit: Finding,
     /// Input records that more than one committed transaction of a group consumed.
     pub reprocessed: Finding,
-    /// Input records that a group passed although no committed transaction consumed them.
+    /// Input records that a group moved past although no committed transaction consumed them.
     pub unprocessed: Finding,
     /// Last stable offsets that were lower than an earlier one.
     pub stable_offset_regression: Finding,

@@ -1,53 +1,56 @@
-//! The version order of every key: the sequence of values in its log, reconstructed from all observations.
+//! The version order of every key: the sequence of values in its log, reconstructed from all
+//! observations.
 //!
-//! Offsets come from sends that must have committed and from all polls. Offset gaps are legal (transaction markers take
-//! offsets too), so values get dense positions, called places: place n + 1 directly follows place n.
+//! Offsets come from sends that must have committed and from all polls. Offset gaps are legal
+//! (transaction markers take offsets too), so values get dense positions, called places: place n +
+//! 1 directly follows place n.
 
 use std::collections::HashMap;
 
 use super::{Action, FinalRead, History, Key, Operation, Outcome, Value, Verdict};
 
-/// What is known about one value of one key.
+/// What is known about one record value in one partition.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Version {
-    /// The operation that sent it, as an index into the history.
+    /// The operation that produced the value, as an index into the history.
     pub writer: Option<u32>,
-    /// Whether a successful poll returned it.
+    /// Whether a successful poll returned the value.
     pub read: bool,
-    /// Whether the history's last reader, which does the final read, received it.
+    /// Whether the history's last reader, which does the final read, received the value.
     pub read_last: bool,
-    /// The first operation that polled it, as an index into the history.
+    /// The first operation that polled the value, as an index into the history.
     pub reader: Option<u32>,
-    /// The offset at which it was seen first.
+    /// The offset at which the value was first observed.
     offset: Option<i64>,
-    /// The place of its first occurrence.
+    /// The index in `KeyVersions::slots` of the value's first occurrence.
     pub first: Option<u32>,
-    /// The offset of its first occurrence.
+    /// The lowest offset at which the value occurs.
     first_offset: i64,
-    /// The place of its last occurrence.
+    /// The index in `KeyVersions::slots` of the value's last occurrence.
     pub last: u32,
-    /// The place of its first occurrence. None while another value claims the same offset.
+    /// The value's first index in `KeyVersions::order`. `None` if its offset is unknown, or a
+    /// conflicting value was chosen for that offset.
     pub place: Option<u32>,
 }
 
-/// The order of one key.
+/// The reconstructed log of one partition.
 #[derive(Debug, Default)]
 pub(super) struct KeyVersions {
     pub values: HashMap<Value, Version>,
-    /// The value at each place.
+    /// One value for each observed offset, in offset order.
     pub order: Vec<Value>,
-    /// What is known about each place.
+    /// The observed offsets in ascending order, with the same indexes as `order`.
     pub slots: Vec<Slot>,
     evidence: Vec<(i64, Value)>,
     /// How many entries of `evidence` come from polls. They are the first, and sorted.
     polled: usize,
 }
 
-/// One offset of a key.
+/// One observed offset of a partition.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Slot {
     pub offset: i64,
-    /// Different values were observed there.
+    /// Whether different values were observed at this offset.
     pub is_contested: bool,
 }
 
@@ -57,12 +60,12 @@ impl KeyVersions {
         self.values.get(&value).and_then(|version| version.offset)
     }
 
-    /// The place of the value, if it is known without doubt.
+    /// The value's first index in `order`, if it has one.
     pub(super) fn place(&self, value: Value) -> Option<i64> {
         self.values.get(&value).and_then(|version| version.place).map(i64::from)
     }
 
-    /// The place of an offset that was observed.
+    /// The index in `slots` of the first observed offset at or above `offset`.
     pub(super) fn place_of_offset(&self, offset: i64) -> usize {
         self.slots.partition_point(|slot| slot.offset < offset)
     }
@@ -130,7 +133,8 @@ impl KeyVersions {
     }
 }
 
-/// Builds the version order of every key, and adds the anomalies found on the way to the verdict.
+/// Reconstructs the log of every partition, and adds duplicates and offset conflicts to the
+/// verdict.
 pub(super) fn versions(
     history: &History,
     final_read: FinalRead,
@@ -178,7 +182,8 @@ pub(super) fn versions(
     keys
 }
 
-/// The process that did the final read. A record that it misses is gone, even if it was read earlier.
+/// The process that did the final read. A record that it misses is gone, even if it was read
+/// earlier.
 fn last_reader(history: &History) -> Option<u32> {
     let reads = |operation: &&Operation| {
         matches!(operation.action, Action::Poll(_) | Action::Assign(_) | Action::Subscribe(_))
@@ -186,7 +191,8 @@ fn last_reader(history: &History) -> Option<u32> {
     history.operations().iter().rfind(reads).map(|operation| operation.process)
 }
 
-/// Whether the operation must have committed: it was acknowledged, or a consumer read one of its records.
+/// Whether the operation must have committed: it was acknowledged, or a consumer read one of its
+/// records.
 pub(super) fn committed(operation: &Operation, keys: &[KeyVersions]) -> bool {
     match operation.outcome {
         Outcome::Ok => true,

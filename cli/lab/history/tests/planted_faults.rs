@@ -1,4 +1,5 @@
-//! Tests the checker: it must find every anomaly injected into a clean history, and pass clean ones.
+//! Tests the checker: it must find every anomaly injected into a clean history, and pass clean
+//! ones.
 
 use history::{
     Action, FinalRead, History, Judgement, Operation, Outcome, Poll, Send, Verdict, check,
@@ -21,7 +22,8 @@ fn operation(process: u32, outcome: Outcome, action: Action) -> Operation {
     Operation { process, outcome, action }
 }
 
-/// A valid history: producers take turns, then each consumer reads everything in polls of random size.
+/// A valid history: producers take turns, then each consumer reads everything in polls of random
+/// size.
 fn clean(random: &mut StdRng) -> History {
     let mut history = History::new();
     let keys: Vec<u32> = (0..KEYS).map(|key| history.key(&format!("orders-{key}"))).collect();
@@ -52,7 +54,7 @@ fn clean(random: &mut StdRng) -> History {
     history
 }
 
-/// Every list of records of this key that a poll returned.
+/// The records that each poll returned for this partition.
 fn records_of(history: &mut History, key: u32) -> impl Iterator<Item = &mut Vec<(i64, u64)>> {
     history.operations_mut().iter_mut().flat_map(move |operation| {
         let polls = match &mut operation.action {
@@ -128,7 +130,8 @@ fn skip_one(history: &mut History, random: &mut StdRng) {
     skip_in(READERS, history, random);
 }
 
-/// The same for one of the first `readers`. What the last reader misses is also lost.
+/// One of the first `readers` consumers skips a record. If the final reader skips it, it also
+/// counts as lost.
 fn skip_in(readers: u32, history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     let reader = FIRST_READER + random.random_range(0..readers);
@@ -257,7 +260,8 @@ fn append_a_phantom(history: &mut History, random: &mut StdRng) {
     records_of(history, key).last().unwrap().push((RECORDS_PER_KEY, 7_777_777));
 }
 
-/// After a rebalance, a partition's new consumer starts `distance` offsets after the old one's position.
+/// After a rebalance, a partition's new consumer starts `distance` offsets after the old one's
+/// position.
 fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
     let (key, offset) = anywhere(random);
     for (member, offsets) in [(60, 0..offset), (61, offset + distance..RECORDS_PER_KEY)] {
@@ -268,7 +272,8 @@ fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
     }
 }
 
-/// The start of a partition is gone. Retention explains all but `excess` records of that.
+/// Deletes the start of a partition. Retention accounts for all but `excess` of the deleted
+/// records.
 fn expire(history: &mut History, random: &mut StdRng, excess: i64) {
     let (key, offset) = anywhere(random);
     records_of(history, key).for_each(|records| records.retain(|record| record.0 >= offset));
