@@ -152,7 +152,7 @@ impl Arguments {
     pub(crate) async fn run(self) -> Result<()> {
         let common = &self.common;
         match self.command {
-            // These connect to nothing, or choose their credentials themselves.
+            // These commands need no credentials, or load their own.
             Command::Up(_)
             | Command::Down(_)
             | Command::Format(_)
@@ -308,7 +308,7 @@ impl Common {
     fn saved_command_config(&self) -> Option<PathBuf> {
         match self.choose() {
             Ok(Chosen::Context(context)) => context.command_config,
-            // A command that needs a cluster reports the error itself.
+            // Ignore errors here: a command that needs a cluster reports them later.
             _ => None,
         }
     }
@@ -327,14 +327,14 @@ impl Common {
         self.load(self.saved_command_config().or(variable.map(PathBuf::from)))
     }
 
-    /// The same for the local cluster, which need not exist yet.
+    /// Reads the credentials of the local cluster, which need not exist yet.
     pub(crate) fn load_local_credentials(&self) -> Result<()> {
         let cluster = self.cluster()?;
         let exists = cluster.state_if_any()?.is_some();
         self.load(cluster.client_properties().filter(|_| exists))
     }
 
-    /// The same for the lab and the demo, whose clients cannot refresh tokens.
+    /// Reads the credentials for the lab and the demo, whose clients cannot refresh tokens.
     pub(crate) fn load_workload_credentials(&self) -> Result<()> {
         self.load_credentials()?;
         if self.credentials().uses_tokens() {

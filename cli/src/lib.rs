@@ -11,7 +11,7 @@
 //! cluster), `cluster` (local clusters), `lab`, `bench` and `demo`. The CLI holds no metadata and makes no cluster
 //! decisions; it sends requests to brokers and controllers.
 
-// `output` escapes what it prints.
+// Print only through `output`, which escapes untrusted text.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod arguments;

@@ -52,7 +52,7 @@ impl Output {
         Self { format: format.unwrap_or(default), quiet, color, is_terminal: terminal }
     }
 
-    /// Prints one result: the document, or the same as a table.
+    /// Prints a result as JSON or as a table, depending on the output format.
     pub(crate) fn show<T: Serialize>(
         &self,
         document: &T,
@@ -65,7 +65,7 @@ impl Output {
         }
     }
 
-    /// Prints one result: the document, or one sentence.
+    /// Prints a result as JSON or as one sentence, depending on the output format.
     pub(crate) fn say<T: Serialize>(
         &self,
         document: &T,

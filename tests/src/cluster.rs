@@ -227,7 +227,7 @@ impl Cluster {
         self.janus_of(&binaries(), words)
     }
 
-    /// The same with the `janus` in `release`, which starts the servers of that release.
+    /// Like [`Self::janus`], with the binary in `release`, which starts that release's servers.
     pub fn janus_of(&self, release: &Path, words: &str) -> Program {
         janus_of(release, "--data").argument(self.data()).words(words)
     }
@@ -388,6 +388,6 @@ fn janus_of(release: &Path, words: &str) -> Program {
     for variable in ["JANUS_DATA", "JANUS_BOOTSTRAP", "RUST_LOG"] {
         program = program.variable(variable, "");
     }
-    // For the ZooKeeper servers that it starts.
+    // The ZooKeeper servers that `janus` starts inherit these JVM options.
     program.variable("JAVA_TOOL_OPTIONS", QUICK_JVM).words(words)
 }

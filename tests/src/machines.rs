@@ -52,7 +52,8 @@ const NETWORK: &str = "192.0.2";
 /// Where a machine's deployment files are copied to.
 const COPIED: &str = "/srv/janus";
 
-/// Records its arguments for [`Machines::administer`], because the machines have no systemd.
+/// A fake `systemctl` that records its arguments for [`Machines::administer`], because the machines
+/// have no systemd.
 const SYSTEMCTL: &str = "#!/bin/sh\necho \"$*\" >>/srv/systemctl\n";
 
 /// `sh -c SANDBOX sh ROOT PATHS COMMAND...` leaves only these paths writable, like `ProtectSystem=strict`.
@@ -71,12 +72,13 @@ pub fn with_machines(name: &str, test: impl FnOnce(&Machines)) {
     run_in_modes(name, &Mode::ALL, Setup::Deployed, test);
 }
 
-/// The same with TLS, SCRAM and ACLs. It starts in ZooKeeper mode, so that the cluster can switch both ways.
+/// Like [`with_machines`], with TLS, SCRAM and ACLs. It starts in ZooKeeper mode, so that the
+/// cluster can switch both ways.
 pub fn with_secured_machines(name: &str, test: impl FnOnce(&Machines)) {
     run_in_modes(name, &[Mode::ZooKeeper], Setup::Secured, test);
 }
 
-/// The same, starting in this mode.
+/// Like [`with_secured_machines`], starting in `mode`.
 pub fn with_secured_machines_in(mode: Mode, name: &str, test: impl FnOnce(&Machines)) {
     run_in_modes(name, &[mode], Setup::Secured, test);
 }
@@ -334,7 +336,7 @@ impl Machines {
         let systemctl = root.join("usr/local/bin/systemctl");
         fs::write(&systemctl, SYSTEMCTL).unwrap();
         run(&format!("chmod 755 {}", systemctl.display()));
-        // Units start only after a script has ended, so it need not wait for them.
+        // Make `sleep` a no-op: units start only after a script has ended, so waiting is useless.
         run(&format!("ln -sf /bin/true {}/usr/local/bin/sleep", root.display()));
     }
 

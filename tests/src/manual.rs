@@ -116,12 +116,14 @@ pub fn examples(page: &str) -> Vec<Example> {
 }
 
 impl Example {
-    /// Runs it in a `bash` from `shell`, and checks the shown output. Returns the real output.
+    /// Runs the example in a `bash` from `shell`, and checks the shown output. Returns the real
+    /// output.
     pub fn check(&self, shell: impl Fn() -> Program) -> String {
         self.expect(shell, &self.shown)
     }
 
-    /// Runs it in another mode than the page shows, where symptoms and output differ.
+    /// Runs the example without comparing its output, for a mode other than the one that the page
+    /// shows.
     pub fn run(&self, shell: impl Fn() -> Program) -> String {
         if self.fails() { String::new() } else { self.expect(shell, "") }
     }

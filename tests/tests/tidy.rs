@@ -1,11 +1,11 @@
-//! Structural rules: what may depend on what, what may be named where, how files begin.
+//! Checks the repository's structure: crate dependencies, restricted APIs and file headers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Test programs.
+/// Test crates, which may depend on any crate.
 const MAY_USE_ALL: [&str; 4] = ["tests", "fuzz", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
@@ -21,10 +21,10 @@ const USABLE_BY_ALL: [&str; 9] = [
     "tls",
 ];
 
-/// What each other crate may use of the others.
+/// The workspace crates that each remaining crate may depend on.
 ///
-/// Metadata knows no wire, the broker knows no quorum (no openraft, no RocksDB), the tools know
-/// brokers and controllers only from outside.
+/// Metadata does not depend on the wire protocol, nor the broker on the quorum (openraft, RocksDB).
+/// The tools do not depend on the internals of brokers and controllers.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("ensemble", &[]),
     ("differential", &["kafka", "records"]),
@@ -135,14 +135,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Crates of others that belong to one crate of ours.
+/// Third-party crates that only one workspace crate may use.
 const OWNED: [(&str, &str); 3] = [
     ("openraft", "metadata-raft"),
     ("rocksdb", "metadata-raft"),
     ("zookeeper-client", "metadata-zookeeper"),
 ];
 
-/// Imports that close a circle between modules of one crate, and why they stay: (folder, from, to, why).
+/// The allowed import cycles between modules of one crate: (directory, from, to, reason).
 const CIRCLES: &[(&str, &str, &str, &str)] = &[
     ("broker/group-state", "request", "reply", "every request knows its refusal"),
     ("broker/log", "directory", "log", "the error of a log that does not open"),
@@ -164,7 +164,7 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
     ("tests/simulation", "judge", "client", "a judge looks at what the clients hold"),
 ];
 
-/// The files that may rename, and why.
+/// The source files that may call `rename`, each with its reason.
 const RENAMES: [(&str, &str); 6] = [
     ("config/atomic-file/src/lib.rs", "replaces files for all other crates"),
     ("broker/log/src/disk.rs", "the files of logs have their own rules for removal"),
@@ -174,7 +174,7 @@ const RENAMES: [(&str, &str); 6] = [
     ("telemetry/src/rotation.rs", "rotates log files"),
 ];
 
-/// A longer hand-written file has more than one job.
+/// A longer source file should be split, unless it is generated.
 const LINES_MAX: usize = 700;
 
 #[test]
@@ -213,7 +213,7 @@ fn modules_do_not_import_each_other_in_a_circle() {
     for (folder, modules) in &crates {
         let mut imports = modules.imports();
         excused.retain(|(of, from, to, _)| of != folder || !imports.remove(&(*from, *to)));
-        // Whoever imports nobody is in no circle, and is nobody's reason to be in one.
+        // Prune modules that import nothing or that nothing imports: they cannot be in a cycle.
         loop {
             let before = imports.len();
             let importers: BTreeSet<&str> = imports.iter().map(|(from, _)| *from).collect();
@@ -276,7 +276,7 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
     }
 }
 
-/// In `disk.rs`, these calls take a `Removal` or reject files of records.
+/// In `disk.rs`, destructive calls require a `Removal` or reject files that contain records.
 #[test]
 fn records_are_removed_only_with_a_reason() {
     let destructive = [
@@ -305,7 +305,7 @@ fn records_are_removed_only_with_a_reason() {
     nothing("go through broker/log/src/removal.rs", found);
 }
 
-/// A hand-written replacement tends to omit the sync of the file or of its directory.
+/// Ad hoc code that replaces a file tends to omit the fsync of the file or of its directory.
 #[test]
 fn files_are_replaced_only_through_atomic_file() {
     let mut unused: Vec<&str> = RENAMES.iter().map(|(file, _)| *file).collect();
@@ -325,7 +325,7 @@ fn files_are_replaced_only_through_atomic_file() {
 fn nothing_is_left_for_later() {
     let later = ["todo!", "unimplemented!", "dbg!"];
     let left = lines("").filter(|(place, line)| {
-        // This file has to name them.
+        // Skip this file, which lists the forbidden macros.
         !place.starts_with("tests/tests/tidy.rs")
             && later.iter().any(|word| names(line, &word[..word.len() - 1]) && line.contains(word))
     });
@@ -355,7 +355,7 @@ fn every_goldenscript_shows_something() {
     let mut seen = 0;
     for path in files().filter(|path| path.contains("/tests/scripts/")) {
         let text = std::fs::read_to_string(root().join(&path)).unwrap();
-        // Commands, a line of dashes, what came of them.
+        // A goldenscript block has commands, a `---` line, and their output.
         let shown = text
             .split("---\n")
             .skip(1)
@@ -448,7 +448,7 @@ fn cargo(words: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The packages of the workspace, and what each needs to be built (not: to be tested).
+/// The workspace's packages and their dependencies, excluding dev-dependencies.
 fn packages() -> BTreeMap<String, Vec<String>> {
     let metadata = cargo("metadata --format-version=1 --no-deps");
     let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap();
@@ -467,7 +467,7 @@ fn packages() -> BTreeMap<String, Vec<String>> {
 /// The source files of one crate, without comments and tests.
 #[derive(Default)]
 struct Modules {
-    /// The root file: what it exports, others import without naming the module.
+    /// The crate root. Its re-exports can be imported without naming their module.
     root: String,
     /// (path of the module, text)
     files: Vec<(Vec<String>, String)>,
@@ -521,7 +521,7 @@ impl Modules {
     }
 }
 
-/// What an import names first: `a` of `a::b`, `a` and `c` of `{a::{b, d}, c}`.
+/// The first path segments of an import: `a` of `a::b`, `a` and `c` of `{a::{b, d}, c}`.
 fn first_names(import: &str) -> Vec<&str> {
     let Some(group) = import.strip_prefix('{') else { return words(import).take(1).collect() };
     let mut depth = 0;
@@ -542,12 +542,12 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|it: char| !it.is_alphanumeric() && it != '_').filter(|word| !word.is_empty())
 }
 
-/// Where the clone is.
+/// The root of the repository.
 fn root() -> &'static Path {
     Path::new("..")
 }
 
-/// Every file of the clone, relative to it; nothing that is made by building or running.
+/// The relative path of every file in the repository, excluding build and run artifacts.
 fn files() -> impl Iterator<Item = String> {
     fn walk(folder: PathBuf, found: &mut Vec<PathBuf>) {
         for entry in std::fs::read_dir(folder).unwrap() {
@@ -570,7 +570,7 @@ fn files() -> impl Iterator<Item = String> {
     found.into_iter().map(relative)
 }
 
-/// Every Rust file below a folder, and its text.
+/// The path and text of every Rust file below a directory.
 fn sources(below: &str) -> impl Iterator<Item = (String, String)> {
     let below = below.to_owned();
     let sources = files().filter(move |path| path.starts_with(&below) && path.ends_with(".rs"));
@@ -580,7 +580,7 @@ fn sources(below: &str) -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// Every line of code in Rust files below a folder, and where it stands. Comments are left out.
+/// The location and text of every line of Rust code below a directory, excluding comments.
 fn lines(below: &str) -> impl Iterator<Item = (String, String)> {
     sources(below).flat_map(|(path, text)| {
         let lines: Vec<(String, String)> = text
@@ -600,7 +600,7 @@ fn names(line: &str, word: &str) -> bool {
         .any(|(at, _)| !line[..at].ends_with(part) && !line[at + word.len()..].starts_with(part))
 }
 
-/// Fails with every place that was found.
+/// Asserts that `found` is empty. The failure lists every violation of `rule`.
 fn nothing(rule: &str, found: impl Iterator<Item = (String, String)>) {
     let found: Vec<String> =
         found.map(|(place, line)| format!("{place}: {}", line.trim())).collect();

@@ -22,12 +22,10 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Work {
     /// Producing to a topic.
     Write {
-        /// The topic.
         topic: String,
     },
     /// Consuming from a topic.
     Read {
-        /// The topic.
         topic: String,
     },
 }

@@ -9,9 +9,9 @@ use uuid::Uuid;
 
 use crate::{Client, Offsets, PartitionName};
 
-/// A larger lag is reported as it is.
+/// A larger lag is reported without subtracting transaction markers.
 const MARKERS_MAX: i64 = 16;
-/// Enough for that many markers.
+/// The fetch size that holds `MARKERS_MAX` transaction markers.
 const PARTITION_BYTES: i32 = 1_500;
 
 /// The offsets of a partition that a group has not consumed.
@@ -25,12 +25,12 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Whether it may consist of markers alone.
+    /// Whether the backlog is small enough to consist only of transaction markers.
     pub fn is_small(&self) -> bool {
         (1..=MARKERS_MAX).contains(&self.end.saturating_sub(self.committed))
     }
 
-    /// Counts its markers in the response to [`request`].
+    /// Counts the backlog's transaction markers in the response to [`request`].
     pub fn markers(&self, response: &FetchResponse) -> i64 {
         let topics = response.responses.iter();
         let topics = topics.filter(|it| {

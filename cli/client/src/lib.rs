@@ -90,7 +90,8 @@ impl Client {
         Self::connect_with(bootstrap, WaitPolicy::default()).await
     }
 
-    /// The same with a policy, whose limit also applies to connecting and to each request.
+    /// Like [`Self::connect`], with a wait policy whose limit also applies to connecting and to
+    /// each request.
     pub async fn connect_with(bootstrap: &Bootstrap, wait_policy: WaitPolicy) -> Result<Self> {
         let credentials = bootstrap.credentials.clone();
         let bootstrap = config::address::bootstrap_servers(bootstrap);

@@ -20,7 +20,7 @@ pub const EARLIEST: i64 = -2;
 pub enum Isolation {
     /// All records below the high watermark.
     Uncommitted,
-    /// Those below the last stable offset that were not aborted.
+    /// The records below the last stable offset that were not aborted.
     #[default]
     Committed,
 }

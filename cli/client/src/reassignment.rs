@@ -155,8 +155,8 @@ impl Client {
         Ok(layout)
     }
 
-    /// Metadata omits these brokers, or still lists them like running ones. Kafka before 4.0 does not report them, so
-    /// their racks stay unknown to the planner.
+    /// Lists fenced brokers, which Metadata omits or does not distinguish from running ones. Kafka
+    /// before 4.0 does not report them, so their racks stay unknown to the planner.
     pub(crate) async fn fenced_brokers(&mut self) -> Vec<DescribeClusterBroker> {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
         let brokers = self.call(&request).await.map(|it| it.brokers).unwrap_or_default();

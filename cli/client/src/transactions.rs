@@ -139,7 +139,7 @@ impl Client {
             "transactional id '{}' does not exist; run `janus transactions list`",
             id.escape_debug()
         );
-        // FindCoordinator would create the topic.
+        // Check that `__transaction_state` exists, because FindCoordinator would create it.
         let metadata = self.metadata(Some(&[STATE_TOPIC.to_owned()])).await?;
         if metadata
             .topics
@@ -272,7 +272,7 @@ impl Client {
         only: Option<&PartitionName>,
     ) -> Result<BTreeSet<OpenTransaction>> {
         let mut suspects = self.open_transactions(only).await?;
-        // Twice, because a listing misses a coordinator that moves meanwhile.
+        // List twice, because one listing misses a coordinator that moves meanwhile.
         for _ in 0..2 {
             if suspects.is_empty() {
                 break;

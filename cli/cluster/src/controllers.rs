@@ -33,7 +33,7 @@ pub(super) const SECRET_REJECTED: &str = "the controllers reject this secret; ch
 /// Why a controller did not describe the quorum.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ControllerError {
-    /// It has another secret, or belongs to another cluster.
+    /// The controller has a different cluster secret, or belongs to another cluster.
     #[error("{0}")]
     Rejected(String),
     #[error("{0}")]

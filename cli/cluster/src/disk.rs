@@ -13,7 +13,7 @@ use anyhow::{Result, bail};
 
 const LIBRARY: &str = "libdisk_faults.so";
 
-/// The disk of a server that was started with the library.
+/// The disk of a server that runs with the `disk-faults` library.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadDisk {
     /// The data directory that faults apply to.

@@ -11,7 +11,7 @@ use config::{Settings, Variable};
 use crate::Usage;
 use crate::state::ClusterState;
 
-/// The keys that flags determine, also when they have their default values.
+/// The config keys that each flag of `janus up` sets, even if the flag has its default value.
 const KEYS_OF_FLAGS: [(&str, &[&str]); 5] = [
     ("--mode", &["zookeeper.connect"]),
     ("--controllers", &["controller.quorum.voters", "controller.quorum.bootstrap.servers"]),

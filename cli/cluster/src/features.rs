@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::state::Role;
 
-/// The document of `janus features`, and a part of `janus status`.
+/// The JSON output of `janus features`, also included in `janus status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Features {
     /// Incremented by every change of the finalized levels.
@@ -22,7 +22,7 @@ pub struct Features {
     pub servers: Vec<ServerBuild>,
 }
 
-/// Which program a server runs.
+/// The build of one server, and the feature level that it supports.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ServerBuild {
     pub role: Role,
@@ -40,7 +40,7 @@ impl ServerBuild {
         Self { role, id, build, max_level }
     }
 
-    /// From a controller's own response, if there is one.
+    /// Reads a controller's build from its own DescribeQuorum response, if it responded.
     pub fn of_controller(id: i32, reply: Option<DescribeQuorumReply>) -> Self {
         Self::new(Role::Controller, id, reply.map(|it| it.build.unwrap_or_default()).as_ref())
     }

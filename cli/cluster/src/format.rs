@@ -10,7 +10,6 @@ use uuid::Uuid;
 
 use crate::Usage;
 
-/// A directory that was formatted.
 #[derive(Debug, Serialize)]
 pub struct Formatted {
     pub directory: PathBuf,
@@ -19,7 +18,6 @@ pub struct Formatted {
     pub directory_id: String,
 }
 
-/// A new cluster id.
 pub fn random_cluster_id() -> ClusterId {
     ClusterId::from_random_bytes(Uuid::new_v4().into_bytes())
 }

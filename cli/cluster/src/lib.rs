@@ -102,7 +102,7 @@ pub struct LocalCluster {
     binaries: PathBuf,
     /// The disk fault injection library, preloaded into every server that this handle starts.
     disk_faults: Option<PathBuf>,
-    /// The same library, if it is to redirect connections and skew clocks.
+    /// The fault injection library, if it is preloaded to redirect connections and skew clocks.
     preload: Option<PathBuf>,
     /// The `broker.rack` of each broker of a new cluster.
     racks: BTreeMap<ServerId, String>,
@@ -179,12 +179,12 @@ impl LocalCluster {
         })
     }
 
-    /// `None` where there is no cluster.
+    /// Reads `cluster.json`. `None` if the cluster does not exist.
     pub fn state_if_any(&self) -> Result<Option<ClusterState>> {
         ClusterState::read(&self.data)
     }
 
-    /// The servers whose processes run; none where there is no cluster.
+    /// The servers with a live process. Empty if the cluster does not exist.
     pub fn running_servers(&self) -> Result<Vec<ServerId>> {
         let servers = self.state_if_any()?.map(|state| state.servers).unwrap_or_default();
         Ok(servers.iter().filter(|server| server.is_alive()).map(|server| server.id).collect())
@@ -207,7 +207,7 @@ impl LocalCluster {
         Ok(self.bootstrap_at(self.state()?.bootstrap()))
     }
 
-    /// Some of its brokers, as `HOST:PORT,...`.
+    /// Combines `servers` (`HOST:PORT,...`) with this handle's credentials.
     pub fn bootstrap_at(&self, servers: String) -> Bootstrap {
         Bootstrap::new(servers, &self.client_credentials)
     }

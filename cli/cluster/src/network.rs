@@ -36,7 +36,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 /// The faults injected into one link.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LinkFaults {
-    /// Nothing gets through.
+    /// Whether the link is partitioned.
     pub cut: bool,
     /// Added latency.
     pub delay: Duration,
@@ -59,12 +59,12 @@ pub(crate) struct ConnectRetries {
 struct Link {
     /// The latency without faults.
     distance: Mutex<Duration>,
-    /// How long the latest chunks took that no fault affected.
+    /// The latencies of the latest chunks that no fault affected.
     samples: Mutex<VecDeque<Duration>>,
     link_faults: watch::Sender<LinkFaults>,
     /// Bytes held back by a network partition.
     held: AtomicU64,
-    /// Bytes that arrived.
+    /// Bytes delivered.
     passed: AtomicU64,
 }
 
@@ -175,7 +175,7 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
         self.link(from, to).held.load(Ordering::Relaxed)
     }
 
-    /// Bytes that arrived so far, in one direction.
+    /// The bytes delivered so far, in one direction.
     pub fn passed(&self, from: &Peer, to: &Peer) -> u64 {
         self.link(from, to).passed.load(Ordering::Relaxed)
     }

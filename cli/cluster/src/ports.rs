@@ -17,7 +17,7 @@ const PORT_MAX: u16 = 32_000;
 /// The highest base port at which a whole block still fits.
 pub const BASE_MAX: u16 = 60_000;
 
-/// The ports that follow from one base port.
+/// The ports derived from one base port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ports {
     base: u16,
@@ -34,7 +34,8 @@ impl Ports {
         self.base + 200 + (id - 1) as u16
     }
 
-    /// The client port of ZooKeeper server `id` (1, 2, ... 9); its other two follow from it.
+    /// The client port of ZooKeeper server `id` (1 to 9). Its quorum and election ports are derived
+    /// from this one.
     pub(super) fn zookeeper(self, id: i32) -> u16 {
         self.base + 300 + (id - 1) as u16
     }

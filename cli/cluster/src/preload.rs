@@ -1,4 +1,5 @@
-//! Starts servers with the fault injection library, and controls its routes and its clock.
+//! Preloads the fault injection library, which redirects a server's connections and skews its
+//! clock.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -19,7 +20,7 @@ const ROUTES: &str = "routes";
 const QUORUM_PORT_RETRIES: ConnectRetries =
     ConnectRetries { count: 4, backoff: Duration::from_millis(100) };
 
-/// The wall clock of a server that was started with the library.
+/// The wall clock of a server that runs with the fault injection library.
 #[derive(Clone, Debug)]
 pub struct WallClock(PathBuf);
 
@@ -28,7 +29,7 @@ impl WallClock {
         Self(directory.join("clock"))
     }
 
-    /// Takes effect at once, and survives a restart of the server.
+    /// Skews the clock. The offset applies immediately, and survives a restart of the server.
     pub fn set_offset(&self, offset_ms: i64) -> io::Result<()> {
         File::options().write(true).open(&self.0)?.write_all_at(&offset_ms.to_ne_bytes(), 0)
     }
@@ -41,7 +42,8 @@ impl WallClock {
     }
 }
 
-/// The environment of the server in `directory`. Disk faults have their own switch, because they slow every write down.
+/// The environment variables of the server in `directory`. Disk faults are enabled separately,
+/// because they slow down every write.
 pub(crate) fn variables(
     directory: &Path,
     preload: Option<&Path>,

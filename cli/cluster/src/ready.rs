@@ -54,8 +54,9 @@ impl LocalCluster {
         self.wait_for_servers(servers, READY_TIMEOUT).await.map(drop)
     }
 
-    /// The same with a timeout. Returns advice for controllers that run without a vote and for partitions that remain
-    /// without a leader. Fails early if the controllers have rejected their store.
+    /// Like [`Self::wait_until_serving`], with a timeout. Returns advice for controllers that run
+    /// without a vote and for partitions that remain without a leader. Fails early if the
+    /// controllers have rejected their store.
     pub async fn wait_for_servers(
         &self,
         servers: &[ServerId],
@@ -90,7 +91,8 @@ impl LocalCluster {
         Ok(advice)
     }
 
-    /// Keeps `waiting` current, so that the caller can name those servers after a timeout.
+    /// Polls servers until they are ready. Keeps `waiting` current, so that the caller can report
+    /// the remaining servers after a timeout.
     async fn poll(
         &self,
         state: &ClusterState,
@@ -143,7 +145,8 @@ impl LocalCluster {
         }
     }
 
-    /// A raft leader never contacts a controller without a vote, so waiting for that controller would not end.
+    /// The command that makes a controller a voter, if it has no vote. The raft leader never
+    /// contacts such a controller, so it would never become ready.
     fn vote_command(&self, id: ServerId, endpoint: &str, quorum: &Quorum) -> Option<String> {
         let reply = quorum
             .view
@@ -277,7 +280,8 @@ impl Probe {
     }
 }
 
-/// Whether a broker knows all of these as unfenced. Metadata would also name a fenced broker that has just returned.
+/// Whether a broker sees all the given brokers as unfenced. A Metadata response is not enough: it
+/// also lists a restarted broker that is still fenced.
 pub(super) async fn knows(
     connection: &mut Connection,
     brokers: &[i32],

@@ -11,16 +11,16 @@ use super::view::QuorumView;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What such a broker reports.
+/// The report of a broker that started while the metadata store is rejected.
 #[derive(Clone, Debug)]
 pub struct RejectedStore {
     pub cluster_id: String,
-    /// Its `store_problem` is set.
+    /// The quorum description, with `store_problem` set.
     pub quorum: QuorumView,
 }
 
 impl RejectedStore {
-    /// `None` if no broker of `HOST:PORT,...` is in that state.
+    /// `None` if no bootstrap broker reports a rejected store.
     pub async fn fetch(bootstrap: &Bootstrap) -> Option<Self> {
         let responses = join_all(
             bootstrap.split(',').map(|it| Self::fetch_from(it.trim(), &bootstrap.credentials)),

@@ -41,7 +41,7 @@ fips-mode=false
 #[derive(Debug)]
 pub struct Certificates<'a> {
     pub hosts: &'a [String],
-    /// Where each host will keep its files. `None`: where they are created.
+    /// The directory in which each host will keep its files. `None` if they are used in place.
     pub install_directory: Option<&'a Path>,
     pub days: u32,
     /// Replace the certificates that exist.
@@ -165,7 +165,7 @@ impl SecurityFiles {
 
     fn authority(&self) -> Result<Authority> {
         let (certificate, key) = (self.path("ca.pem"), self.path("ca-key.pem"));
-        // A new CA would not match what the old one has issued.
+        // Create a CA only if none of these files exists: it would not match existing certificates.
         if [&certificate, &key, &self.path("admin.pem")].iter().all(|path| !path.exists()) {
             let name = format!("Janus CA {}", Uuid::new_v4().simple());
             let authority = Authority::generate(&name).context("cannot create a CA")?;

@@ -23,13 +23,13 @@ use crate::format::{format_server, random_cluster_id};
 /// The options of `janus up`. `None` keeps an existing cluster's value, or uses the default for a new cluster.
 #[derive(Clone, Debug, Default)]
 pub struct UpOptions {
-    /// Raft for a new cluster.
+    /// A new cluster defaults to raft mode.
     pub mode: Option<Mode>,
-    /// Three for a new cluster.
+    /// The number of brokers. A new cluster defaults to three.
     pub brokers: Option<i32>,
-    /// Three for a new cluster.
+    /// The number of controllers. A new cluster defaults to three.
     pub controllers: Option<i32>,
-    /// ZooKeeper servers to start with it; three for a new cluster in ZooKeeper mode.
+    /// The number of local ZooKeeper servers. A new cluster in ZooKeeper mode defaults to three.
     pub zookeepers: Option<i32>,
     /// The connect string of an external ensemble, to use instead of a local one.
     pub zookeeper: Option<String>,
@@ -48,11 +48,11 @@ pub struct UpOptions {
 pub struct Started {
     /// The servers that did not run before.
     pub servers: Vec<ServerId>,
-    /// False: the cluster existed.
+    /// Whether the cluster was newly created.
     pub made: bool,
     /// Notices for the user, such as different ports than requested, or settings that take effect later.
     pub notes: Vec<String>,
-    /// Keeps the ports until the servers have bound them.
+    /// Reserves the ports until the servers have bound them.
     claims: Claims,
 }
 
@@ -96,7 +96,7 @@ impl LocalCluster {
         Ok(started)
     }
 
-    /// [`LocalCluster::launch`], then waits until every server serves.
+    /// Calls [`LocalCluster::launch`], then waits until every server is ready.
     pub async fn up(&self, options: &UpOptions) -> Result<Started> {
         let mut started = self.launch(options).await?;
         self.wait_until_started(&mut started).await?;
@@ -122,7 +122,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Starts one server again. False: it runs already.
+    /// Starts a stopped server. Returns false if it is already running.
     pub async fn start(&self, id: ServerId) -> Result<bool> {
         let _lock = lock(&self.data).await?;
         let mut state = self.state()?;
@@ -167,7 +167,7 @@ impl LocalCluster {
         let connect = options.zookeeper.as_deref().and_then(|it| ConnectString::parse(it).ok());
         notes.extend(connect.and_then(|it| it.warning()).map(|it| format!("--zookeeper: {it}")));
         if state.security.is_some() {
-            // Znode ACLs cannot protect the children of ZooKeeper's root.
+            // Use a chroot, because znode ACLs cannot protect the children of ZooKeeper's root.
             state.chroot = "/janus".into();
         }
         self.write_files(&state, options)?;
@@ -280,7 +280,7 @@ impl LocalCluster {
                 if applies(key, server.id.role) {
                     let path = server.id.properties(&self.data);
                     let mut file = config::PropertiesFile::parse(&text::read(&path)?)?;
-                    // An earlier value in another unit could take precedence.
+                    // Also replace the same setting in another unit, which could take precedence.
                     let is_replaced = |other: &&str| {
                         without_unit(other) == without_unit(key)
                             && options.set.iter().all(|it| it.0 != *other)

@@ -40,7 +40,6 @@ impl Mode {
     }
 }
 
-/// What a server does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -55,7 +54,6 @@ pub enum Role {
 /// Names one server of a cluster: `broker 1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServerId {
-    /// The kind of server.
     pub role: Role,
     /// Its `node.id`.
     pub id: i32,
@@ -85,7 +83,7 @@ pub struct Server {
 pub struct ClusterState {
     /// The version of the file format.
     pub format: u32,
-    /// 22 characters, as Kafka writes a UUID.
+    /// A UUID in Kafka's 22-character base64 form.
     pub cluster_id: String,
     /// The metadata mode.
     pub mode: Mode,
@@ -241,17 +239,14 @@ impl Server {
 }
 
 impl ServerId {
-    /// `broker ID`
     pub fn broker(id: i32) -> Self {
         Self { role: Role::Broker, id }
     }
 
-    /// `controller ID`
     pub fn controller(id: i32) -> Self {
         Self { role: Role::Controller, id }
     }
 
-    /// `zookeeper ID`
     pub fn zookeeper(id: i32) -> Self {
         Self { role: Role::ZooKeeper, id }
     }

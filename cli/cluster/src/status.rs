@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::features::Features;
 use super::health::{Contact, Health, Reason, Unchecked};
 
-/// The state of a cluster. The names are fixed: scripts read them.
+/// The state of a cluster. The field names must not change, because scripts read them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Status {
     /// How the cluster's state affects clients.
@@ -24,7 +24,7 @@ pub struct Status {
     pub store_problem: Option<String>,
     /// The progress of self-healing, or why it is waiting. `None` if it is disabled or no controller is active.
     pub healing: Option<String>,
-    /// 22 characters, as Kafka writes a UUID.
+    /// A UUID in Kafka's 22-character base64 form.
     pub cluster_id: String,
     /// `None` if the cluster is not Janus, or we are not authorized to query its controllers.
     pub mode: Option<String>,
@@ -42,7 +42,7 @@ pub struct Status {
     pub brokers: Vec<BrokerStatus>,
     /// Sorted by ID.
     pub controllers: Vec<ControllerStatus>,
-    /// `None` where no ensemble is used.
+    /// `None` if the cluster does not use ZooKeeper.
     pub zookeeper: Option<ZooKeeperStatus>,
     /// Local ZooKeeper servers that still run after a switch to another store.
     pub unused_zookeeper: Vec<ZooKeeperServerStatus>,
@@ -65,7 +65,6 @@ pub struct Status {
     pub is_local: bool,
 }
 
-/// The active controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct ActiveController {
     /// Its `node.id`.
@@ -97,7 +96,7 @@ pub struct BrokerStatus {
     pub pid: Option<i32>,
     /// The broker epoch, which increases with every registration. `None` if it is not reported.
     pub epoch: Option<i64>,
-    /// `HOST:PORT` of `/metrics`, `/healthz` and `/readyz`, where `janus up` chose it.
+    /// `HOST:PORT` of `/metrics`, `/healthz` and `/readyz`. Known only for a local cluster.
     pub metrics: Option<String>,
     /// Partitions that it leads.
     pub leaders: usize,
@@ -107,7 +106,7 @@ pub struct BrokerStatus {
     pub size_bytes: Option<u64>,
     /// The free space on its fullest disk.
     pub free_bytes: Option<u64>,
-    /// How large that disk is.
+    /// The capacity of its fullest disk.
     pub disk_bytes: Option<u64>,
     /// A log directory that it cannot use.
     pub failed_directory: Option<PathBuf>,
@@ -123,7 +122,6 @@ pub struct BrokerStatus {
     pub corrupt_replicas: Vec<String>,
 }
 
-/// Whether a broker serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BrokerState {
@@ -165,7 +163,7 @@ pub struct ControllerStatus {
     pub endpoint: String,
     /// `None` for a controller that is not local or does not run.
     pub pid: Option<i32>,
-    /// `HOST:PORT` of `/metrics`, `/healthz` and `/readyz`, where `janus up` chose it.
+    /// `HOST:PORT` of `/metrics`, `/healthz` and `/readyz`. Known only for a local cluster.
     pub metrics: Option<String>,
 }
 
@@ -175,7 +173,7 @@ pub struct ControllerStatus {
 pub enum ControllerRole {
     /// The active controller.
     Active,
-    /// It runs and takes over when the active one is gone.
+    /// Running, and able to take over from the active controller.
     Standby,
     /// Running without a vote: it was never added as a voter, or its directory ID is not the voter's.
     Observer,

@@ -17,7 +17,7 @@ use super::{LocalCluster, remove_folder, zookeeper};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The shutdown timeout without a controller majority, when leadership cannot be moved.
 const LONELY_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A killed process is gone once the kernel has freed its memory.
+/// How long a killed process may take to exit, which includes freeing its memory.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What [`LocalCluster::down`] did.

@@ -35,7 +35,7 @@ pub enum Target {
     All,
 }
 
-/// One server of a kind.
+/// Selects one server among those of a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Which {
     /// By ID.

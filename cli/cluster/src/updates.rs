@@ -5,7 +5,7 @@ use grpc::{MetadataBatch, WatchRequest};
 use metadata::{ClusterImage, Record, codec};
 use tonic::{Status, Streaming};
 
-/// The metadata at one position.
+/// The metadata received so far, and its position in the metadata log.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
     /// The epoch of the controller that sent it.

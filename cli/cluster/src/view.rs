@@ -31,7 +31,7 @@ pub(super) struct View {
     pub brokers: BTreeMap<i32, BrokerView>,
     /// The endpoints of the registered controllers. Brokers do not report them.
     pub controllers: BTreeMap<i32, String>,
-    /// Their incarnations, which change at every restart.
+    /// The controllers' incarnation IDs, which change at every restart.
     pub incarnations: BTreeMap<i32, Uuid>,
     pub topics: usize,
     pub partitions: Vec<PartitionView>,
@@ -49,7 +49,6 @@ pub(super) struct BrokerView {
     pub stopping: bool,
 }
 
-/// One partition.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PartitionView {
     pub topic: Arc<str>,
@@ -215,7 +214,7 @@ impl View {
         }
     }
 
-    /// Only the brokers.
+    /// A view with brokers but no partitions, from a DescribeCluster response.
     pub(super) fn of_cluster(cluster: &DescribeClusterResponse) -> Self {
         let brokers = cluster.brokers.iter().map(|it| {
             (it.broker_id, BrokerView::listed(&it.host, it.port, it.rack.as_deref(), it.is_fenced))

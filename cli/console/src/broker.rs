@@ -9,10 +9,10 @@ use crate::watch::{BrokerState, Watch};
 
 const TOPICS_MAX: usize = 50;
 
-/// What the page of a broker adds to its row in the view.
+/// The details on a broker's page, beyond those in the overview.
 #[derive(Debug, Serialize)]
 pub(crate) struct BrokerDetails {
-    /// Those with replicas that are out of sync first, then the largest.
+    /// Topics with out-of-sync replicas first, then the largest.
     topics: Vec<Replicas>,
     topics_all: usize,
     /// The size of its fullest disk.

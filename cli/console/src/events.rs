@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 use serde::Serialize;
 
 const EVENTS_MAX: usize = 200;
-/// The two reports of one change may be apart by a session timeout, or by the interval of the polls.
+/// The maximum time between the polled and the recorded event of one change. They may be a session
+/// timeout or a polling interval apart.
 const SAME_CHANGE_MS: u64 = 30_000;
 
 /// An entry in the console's event list.
@@ -22,13 +23,14 @@ pub struct Event {
     pub bad: bool,
 }
 
-/// A change that both sources report.
+/// A change that both polling and the controller's flight recorder report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     BrokerLeft(i32),
     BrokerJoined(i32),
     ControllerElected(i32),
-    /// The sources group the partitions differently, so these reports do not come in pairs.
+    /// Leader changes. Polled and recorded events group the partitions differently, so they do not
+    /// match one to one.
     Leaders,
 }
 
@@ -36,7 +38,7 @@ pub(crate) enum Change {
 pub(crate) enum Source {
     Polled(Change),
     Recorded(Change),
-    /// No second report is expected.
+    /// The event has only one source, so it needs no deduplication.
     Only,
 }
 

@@ -15,7 +15,7 @@ const BUSY_RATE: u64 = 10;
 /// The produce rate of one topic.
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
-    /// By partition; `None` where it was never read.
+    /// The end offset of each partition. `None` if it was never read.
     ends: Vec<Option<End>>,
     /// Records per second for each sample, the newest last.
     pub rates: VecDeque<f32>,
@@ -25,9 +25,9 @@ pub(crate) struct Flow {
 struct End {
     offset: i64,
     at_ms: u64,
-    /// Whether it grew at `BUSY_RATE` since the previous sample.
+    /// Whether the partition grew at `BUSY_RATE` or more since the previous sample.
     is_fast: bool,
-    /// The last time that it was fast in two consecutive samples, which a single burst is not.
+    /// When `is_fast` last held for two consecutive samples, which excludes a single burst.
     busy_ms: Option<u64>,
 }
 
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn only_a_steady_stream_makes_a_partition_busy() {
         let mut flow = Flow::default();
-        // A stream, a trickle, a burst, and nothing.
+        // The four partitions get steady traffic, slow traffic, one burst, and no traffic.
         flow.advance(1000, &[(0, 0), (1, 0), (2, 0), (3, 7)]);
         flow.advance(2000, &[(0, 50), (1, 1), (2, 0), (3, 7)]);
         flow.advance(3000, &[(0, 100), (1, 2), (2, 500), (3, 7)]);

@@ -83,7 +83,7 @@ fn of_reason(watch: &Watch, health: Health, reason: &Reason) -> Headline {
         Health::Healthy => Sign::Open,
     };
     let detail = reason.detail.as_deref().map(|detail| match reason.subject {
-        // Topic names are case-sensitive.
+        // Do not capitalize a list of partitions, because topic names are case-sensitive.
         Subject::Partitions if detail.contains('-') => format!("Affected: {detail}."),
         _ => full_sentence(detail),
     });

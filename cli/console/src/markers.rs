@@ -54,7 +54,8 @@ impl Markers {
 
     pub(crate) async fn count(&mut self, links: &mut Links, unknown: BTreeMap<i32, Vec<Backlog>>) {
         for (leader, mut backlogs) in unknown {
-            // A request names a partition once. Its other backlogs follow in later rounds.
+            // A Fetch request may list a partition only once. Its other backlogs wait for later
+            // polls.
             backlogs.sort_unstable();
             backlogs.dedup_by(|a, b| (&a.topic, a.partition) == (&b.topic, b.partition));
             if let Some(link) = links.brokers.get_mut(&leader)

@@ -78,7 +78,7 @@ impl Observer {
         Self::with_probe(bootstrap, local, probe)
     }
 
-    /// The same with a health probe that may have the secret of a remote cluster.
+    /// Like [`Self::new`], with a health probe that may have the secret of a remote cluster.
     pub fn with_probe(
         bootstrap: Bootstrap,
         local: Option<LocalCluster>,
@@ -212,7 +212,7 @@ impl Observer {
                 .and_then(|it| Some((it.controller_id, serde_json::from_slice(&it.page).ok()?)))
             {
                 Some((controller, page)) => self.hear(Observation::Events(controller, page)),
-                // This broker may be the one that is isolated.
+                // Try another broker, because this one may be partitioned from the controllers.
                 None => links.rotate(),
             }
             tokio::time::sleep(pause).await;
@@ -355,8 +355,8 @@ async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
                     _ = stream.read_u8() => {}
                     () = tokio::time::sleep(SECURED_PROBE_LIFETIME), if observer.bootstrap.credentials.is_secure() => {}
                 }
-                // A dying process may accept one more connection. A long pause here would report its loss
-                // after the new leaders.
+                // A dying broker may accept one more connection. Start with a short backoff, so
+                // that its failure is reported before the leader changes.
                 if opened.elapsed() < KNOCK_INTERVAL {
                     tokio::time::sleep(backoff).await;
                     backoff = KNOCK_INTERVAL.min(backoff * 2);

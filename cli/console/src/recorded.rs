@@ -16,7 +16,8 @@ pub(crate) type Line = (Source, events::Event);
 
 #[derive(Debug, Default)]
 pub(crate) struct Recorded {
-    /// The latest first. A controller that becomes active again returns events that were already read.
+    /// The read position in each controller's events, most recent first. A controller that becomes
+    /// active again would otherwise return events that were already read.
     cursors: VecDeque<Cursor>,
     failures: BTreeMap<i32, BrokerFailure>,
     shutting_down: BTreeSet<i32>,

@@ -85,11 +85,9 @@ pub struct AnalyticsReport {
     pub events: u64,
     /// The average over the run.
     pub events_per_second: f64,
-    /// Clicks among them.
     pub clicks: u64,
-    /// Cart additions among them.
     pub cart_additions: u64,
-    /// Purchases among them.
+    /// The number of purchases.
     pub transactions: u64,
     /// The total amount of all purchases.
     pub revenue: f64,

@@ -63,7 +63,6 @@ pub struct Event {
 pub enum Action {
     /// Looked at a product.
     Click {
-        /// Its name.
         product: String,
     },
     /// Put a product into the cart.

@@ -33,7 +33,6 @@ pub enum InputError {
     /// The file cannot be opened or read: check its path and permissions.
     #[error("cannot read {path}: {source}")]
     Io {
-        /// The file.
         path: PathBuf,
         /// The underlying error.
         source: std::io::Error,
@@ -52,7 +51,6 @@ pub enum InputError {
          --map {role}=COLUMN"
     )]
     NoColumn {
-        /// The file.
         path: PathBuf,
         /// The field that has no column.
         role: Role,
@@ -62,7 +60,6 @@ pub enum InputError {
     /// A row is malformed: correct or remove it.
     #[error("{path}, line {line}: {problem}")]
     Row {
-        /// The file.
         path: PathBuf,
         /// Counted from 1, the header included.
         line: u64,
@@ -72,9 +69,7 @@ pub enum InputError {
     /// There is nothing in the file to replay.
     #[error("{path} has no purchases: {why}")]
     Empty {
-        /// The file.
         path: PathBuf,
-        /// The reason.
         why: String,
     },
 }

@@ -28,7 +28,6 @@ pub enum Verdict {
 /// A fault and its effect on writes.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct FaultReport {
-    /// Its name.
     pub fault: String,
     /// When it happened, in seconds of the run.
     pub at_second: f64,
@@ -74,7 +73,7 @@ pub struct Report {
     pub acknowledged: u64,
     /// Acknowledged events that the verifying read of all partitions found.
     pub consumed: u64,
-    /// Acknowledged events that it did not find.
+    /// Acknowledged events that the verifying read did not find.
     pub lost: u64,
     /// Events at more than one offset of the log.
     pub duplicated: u64,

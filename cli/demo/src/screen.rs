@@ -12,7 +12,6 @@ use crate::report::thousands;
 pub enum Moment {
     /// The run starts.
     Opens {
-        /// The cluster.
         bootstrap: String,
         /// Partitions over all three topics.
         partitions: usize,
@@ -23,14 +22,12 @@ pub enum Moment {
     Second(Snapshot),
     /// A fault begins.
     FaultBegins {
-        /// Its name.
         name: String,
         /// Seconds since the run started.
         at_second: f64,
     },
     /// A fault has completed or failed.
     FaultEnds {
-        /// Its name.
         name: String,
         /// The fault's description, or its error.
         outcome: Result<String, String>,

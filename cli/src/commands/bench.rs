@@ -253,7 +253,7 @@ impl Run {
             janus_warm_up_s,
             quick: self.quick,
             marks: match (self.mode, peer) {
-                // The targets are those of plaintext clusters.
+                // The performance targets apply only to plaintext clusters.
                 _ if self.security.secure => Marks::None,
                 (Mode::Raft, Peer::Kafka43 | Peer::Kafka44) => Marks::Kafka,
                 (Mode::ZooKeeper, Peer::Raft) => Marks::Modes,

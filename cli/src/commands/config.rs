@@ -67,7 +67,7 @@ pub(crate) struct Explain {
     key: Option<String>,
 }
 
-/// What has a configuration.
+/// A config resource, such as a topic or a broker.
 #[derive(Debug, Args)]
 struct Entity {
     /// Resource type

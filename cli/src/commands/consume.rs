@@ -208,7 +208,8 @@ impl Consume {
         // A separate client, because a timeout may abandon its request.
         let mut client = common.client().await?;
         let metadata = self.metadata(&mut client).await?;
-        // In this order, so that new records do not look like an open transaction.
+        // Read the high watermarks before the last stable offsets, so that new records do not look
+        // like an open transaction.
         let ends = client.offsets(&metadata, LATEST).await?;
         let stable = client.visible_offsets(&metadata, LATEST, Isolation::Committed).await?;
         let open: Vec<(PartitionName, i64)> = stable

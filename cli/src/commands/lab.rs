@@ -227,7 +227,7 @@ fn new(file: &Path, output: &Output) -> Result<()> {
 
 /// The text of an experiment, and where it is from.
 struct Source {
-    /// For reports and directories.
+    /// The name used in reports and output directories.
     name: String,
     /// `None` for a built-in experiment.
     file: Option<String>,
@@ -508,7 +508,7 @@ fn release(name: &str) -> Option<KafkaRelease> {
     }
 }
 
-/// Apache Kafka, or a described cluster.
+/// The system to compare with: Apache Kafka, or a cluster from a description file.
 fn other(name: &str, experiment: &Experiment, login: &Credentials) -> Result<Arc<dyn System>> {
     if let Some(release) = release(name) {
         return Ok(Arc::new(ApacheKafka::new(release, experiment)?));

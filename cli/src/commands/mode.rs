@@ -222,7 +222,8 @@ impl ModePlanCommand {
         let controllers = Controllers::find(common).await?;
         let connect = match self.target.zookeeper {
             Some(connect) => with_warning(connect, common),
-            // In ZooKeeper mode, the plan then reports that the cluster is there already.
+            // Default to the current ensemble, so that the plan reports if the cluster is already
+            // in ZooKeeper mode.
             None if self.target.to == To::ZooKeeper => {
                 Seen::ask(&controllers).await?.hint.home.zookeeper_connect().to_owned()
             }

@@ -116,7 +116,7 @@ impl ProducerContext for Deliveries {
         match result {
             Ok(_) => drop(self.0.acknowledged.fetch_add(1, Ordering::Relaxed)),
             Err((error, _)) => {
-                // Only the first one is shown.
+                // Only the first failure is reported.
                 let _ = self.0.failure.set(error.to_string());
             }
         }

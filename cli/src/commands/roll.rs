@@ -238,7 +238,7 @@ fn expand(template: &str, server: ServerId, host: &str) -> Result<String> {
     Ok(command.replace("{host}", host))
 }
 
-/// Its output goes to stderr, so that stdout stays one document.
+/// Runs a shell command. Its output goes to stderr, so that stdout holds only our result.
 async fn run_shell(command: &str) -> Result<()> {
     let mut shell = tokio::process::Command::new("sh");
     shell.args(["-c", command]).stdout(Stdio::from(std::io::stderr()));

@@ -109,7 +109,7 @@ impl StatusCommand {
     }
 }
 
-/// The status for other commands, to which an unreachable cluster is an error.
+/// Fetches the status for other commands. Fails if the cluster is unreachable.
 pub(super) async fn fetch(common: &Common) -> Result<Status> {
     match common.local()? {
         Some(cluster) => cluster.status().await,

@@ -96,7 +96,7 @@ struct Target {
 }
 
 impl Target {
-    /// Fails unless the selection matches something in this part of the reports.
+    /// Queries the brokers. Fails if the list that `part` selects is empty in all their reports.
     async fn survey<T>(
         &self,
         common: &Common,
@@ -152,7 +152,7 @@ impl Strays {
     }
 }
 
-/// What the brokers report of a selection.
+/// The brokers' reports on the selected strays and replicas.
 #[derive(Default)]
 struct Survey {
     reports: BTreeMap<i32, Report>,
@@ -348,7 +348,8 @@ impl Restore {
             let offsets = offsets(it.start_offset, it.end_offset);
             format!("{topic}-{} with offsets {offsets} from broker {}", it.partition, it.broker)
         };
-        // Otherwise a repeated command would select the strays that its first run displaced.
+        // With `--yes`, a stray must be named. Otherwise a repeated command would restore the
+        // strays that its first run created.
         let mut strays = plan.replaced.iter().filter_map(|it| it.stray.as_ref());
         ensure!(
             !self.yes || strays.all(|it| selection.name.as_ref() == Some(&it.name)),

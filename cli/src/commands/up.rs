@@ -250,7 +250,7 @@ pub(crate) fn explain_setting(key: &str, value: &str) -> Result<(), String> {
         };
         return Err(format!("unknown key '{key}'; {hint}"));
     };
-    // A variable is checked once a provider has resolved it.
+    // A config provider variable can be validated only after it is resolved.
     if value.contains("${") {
         return Ok(());
     }

@@ -11,7 +11,7 @@ impl Machines {
     pub fn write(&self, number: usize, path: &str, text: &str) {
         let root = self.root(number);
         let file = root.join(&path[1..]);
-        // Shells start in the second directory.
+        // Also create `COPIED`, the working directory of shells on this machine.
         for directory in [file.parent().unwrap(), &root.join(&COPIED[1..])] {
             fs::create_dir_all(directory).unwrap();
         }

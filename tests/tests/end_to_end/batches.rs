@@ -46,7 +46,7 @@ fn edited(codec: Codec, edit: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     batch
 }
 
-/// The same, edited before compression.
+/// Like [`edited`], but edits the records before compression.
 fn edited_records(codec: Codec, edit: fn(&mut Vec<u8>)) -> Vec<u8> {
     edited(codec, |batch| {
         let mut records = timed(Codec::None, &[0; 3]).split_off(HEADER_BYTES);

@@ -88,7 +88,7 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
     for (role, right) in [(Role::Broker, &broker), (Role::Controller, &controller)] {
         let text = format!("{right}janus.cluster.secret.file={}\n", secret.display());
         std::fs::write(&file, text).unwrap();
-        // A broker opens its directories first.
+        // Format first, because a broker opens its log directories before it reads the secret.
         let format = tests::janus("format").words("--ignore-formatted --cluster-id");
         let format = format.argument("5L6g3nShT-eMCtK--X86sw").argument("--config").argument(&file);
         format.success();

@@ -20,7 +20,7 @@ pub(crate) fn console(cluster: &Cluster, words: &str) -> (Background, String) {
     start_console(cluster.janus(&format!("console {words}")))
 }
 
-/// The same for a complete `janus console` command.
+/// Like [`console`], for a complete `janus console` command.
 pub(crate) fn start_console(command: Program) -> (Background, String) {
     let mut console = command.words("-o json").start();
     let line = console.wait_for("address", |line| line.contains("url"));

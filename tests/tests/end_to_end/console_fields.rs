@@ -81,7 +81,7 @@ pub(crate) fn check_parsers(browser: &Browser) {
     assert_rejects(browser, "parsePosition", &["-1,000s"], "is not");
 }
 
-/// On the page of a topic with more than 1,005 records in every partition.
+/// The browser must show a topic with more than 1,005 records in every partition.
 pub(crate) fn check_start_fields(browser: &Browser) {
     let read_from = |start: &str, text: &str, result: &str| {
         browser.click(&format!("[name=start][value={start}]"));

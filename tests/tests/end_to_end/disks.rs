@@ -298,7 +298,7 @@ fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
             let directory = cluster.log_dir(3).display().to_string();
             let words = [directory.as_str(), "Read-only file system", "repair the disk"];
             assert!(words.iter().all(|word| last.contains(word)), "{last}");
-            // It does not start on that disk either.
+            // The broker cannot restart on that disk either.
             let refused = cluster.janus("start broker 3").run();
             assert!(!refused.status.success(), "{refused}");
             assert!(refused.stderr.contains("Read-only file system"), "{refused}");

@@ -61,7 +61,7 @@ fn transactions_are_atomic_through_kills_and_mode_switches() {
     let settings = ["transaction.state.log.num.partitions=6", "offsets.topic.num.partitions=6"];
     let java = JavaClient::compile("TransactionalCounters");
     match sized(1, 2) {
-        // The switches cover the other mode.
+        // One starting mode is enough, because the test switches modes.
         1 => with_cluster_in(Mode::ZooKeeper, &settings, |cluster| {
             count_through_faults(cluster, &java, 5)
         }),
@@ -155,7 +155,8 @@ fn inject_faults(
                 wait_for_commits(producers, &round);
                 cluster.json(&format!("start broker {broker}"));
                 cluster.wait_until_in_sync();
-                // Otherwise one broker would soon lead everything, and no marker would cross the network.
+                // Restore the preferred leaders. Otherwise one broker would soon lead everything,
+                // and no transaction marker would cross the network.
                 cluster.janus("topics elect").run();
             }
         }

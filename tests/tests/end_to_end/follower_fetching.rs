@@ -21,7 +21,7 @@ fn send(broker: &mut TcpStream, rack: &str, fetch_offset: i64) {
         FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
     let topic =
         FetchTopic { topic: "orders".into(), partitions: vec![partition], ..Default::default() };
-    // Longer than the read timeout: every response must be caused by an event.
+    // `max_wait_ms` exceeds the socket timeout, so the test fails unless the fetch is woken.
     let request = FetchRequest {
         max_wait_ms: 600_000,
         min_bytes: 1,

@@ -15,7 +15,7 @@ use crate::load::{assert_nothing_broken, wait_until_it_flows};
 /// The default number of faults of each kind.
 const FAULTS: usize = 2;
 
-/// The faults, and what is measured of each.
+/// The names of the measured events.
 const BROKER_KILLED: &str = "broker killed";
 const BROKER_BACK: &str = "broker back";
 const BROKER_PAUSED: &str = "broker paused";

@@ -58,7 +58,7 @@ fn ports(cluster: &Cluster) -> Vec<(String, u16)> {
         let name = format!("broker {}", it["id"]);
         let clients = it["port"].as_u64().unwrap() as u16;
         ports.push((name.clone(), clients));
-        // `janus up` puts the inter-broker listener there.
+        // `janus up` puts the inter-broker listener 200 ports above the client listener.
         ports.push((format!("{name} replication"), clients + 200));
         ports.push((format!("{name} metrics"), port(it["metrics"].as_str().unwrap())));
     }

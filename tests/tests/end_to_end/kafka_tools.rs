@@ -325,7 +325,7 @@ pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
     // Some levels are ERROR, which `tool` would take for a failure.
     let described = cluster.kafka_tool("kafka-configs", "--broker-logger 1 --describe").success();
     has(&described, &["janus_broker.replica=TRACE", "audit=INFO", "root=INFO"]);
-    // The first change turned off the audit of the second.
+    // The first change disabled audit logging, so the second was not logged.
     let audited = cluster.logs().into_iter().map(|it| it.1.matches("changed log levels").count());
     assert_eq!(audited.sum::<usize>(), 1);
 }

@@ -1,4 +1,4 @@
-//! `janus lab`: it breaks clusters by itself, and says what became of the records.
+//! Tests that `janus lab` injects faults and reports whether the records survived.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tests::{Mode, SHORT_TIMEOUTS, eventually, janus, report, with_cluster_in};
 
-/// The same experiment with another limit: this machine may stand still for longer than a failover takes.
+/// Relaxes the experiment's limit, because the test machine may stall for longer than a failover.
 fn patient(experiment: &str) -> String {
     let limit = "write_gap_ms = 1000";
     assert!(experiment.contains(limit), "{experiment}");
@@ -47,7 +47,7 @@ fn a_leader_is_killed_in_both_modes_and_the_report_says_so() {
     assert!(page.contains("Pass") && page.len() < 200_000, "{} bytes", page.len());
     crate::lab_replay::check_replay(&out.join("report.html"));
     janus("lab check").argument(out.join("histories")).success();
-    // Nothing is left to do, so it is over at once and says the same.
+    // Resuming a finished run repeats nothing and reports the same results.
     let again: Value = run("--resume");
     assert_eq!(again["runs"], document["runs"]);
 }
@@ -145,7 +145,7 @@ fn an_interrupted_run_gives_somebodys_cluster_back_whole() {
         assert_eq!(status.code(), Some(3), "nothing was judged");
         assert!(brokers().iter().all(|broker| ![None, Some('T')].contains(&state(broker))));
         cluster.wait_until_in_sync();
-        // The broker that was paused hears of it last.
+        // The broker that was paused may still list the deleted topic for a moment.
         eventually("its topic is deleted", || {
             (!cluster.json("topics list").to_string().contains("lab-")).then_some(())
         });
@@ -153,7 +153,7 @@ fn an_interrupted_run_gives_somebodys_cluster_back_whole() {
     });
 }
 
-/// The beginning of `make campaigns`, which takes hours.
+/// Runs only the beginning of `make campaigns`, which takes hours.
 #[test]
 fn campaigns_keep_a_table_of_what_has_passed_so_far() {
     let folder = tempfile::tempdir().unwrap();
@@ -176,9 +176,10 @@ fn campaigns_keep_a_table_of_what_has_passed_so_far() {
     assert!(status.code().is_some(), "it ends in order");
 }
 
-/// Mistakes that a test build makes on purpose, an experiment in which each bites, and what is found then.
+/// Each mutant, an experiment that triggers it, and the violation that the checker must report.
 const MISTAKES: [(&str, &str, &str); 3] = [
-    // The followers hang, and the leader alone is not enough. When it dies they come back, and one of them leads.
+    // The followers are paused, which leaves the leader below `min.insync.replicas`. The leader is
+    // then killed, and a resumed follower takes over.
     (
         "acknowledge-below-min-isr",
         "load = { partitions = 3, rate = 300 }
@@ -210,7 +211,7 @@ const MISTAKES: [(&str, &str, &str); 3] = [
         "replicas_differ",
     ),
 ];
-/// Whether a record is on its way at the moment of the fault is chance.
+/// A mutant may need several runs, because a record must be in flight when the fault occurs.
 const MISTAKE_RUNS: u32 = 10;
 
 #[test]

@@ -83,7 +83,7 @@ fn a_correct_application_fails_only_its_verify_command() {
 
 #[test]
 fn an_application_that_was_not_observed_never_passes() {
-    // The broker's own address is in its configuration.
+    // Bypass the proxy by reading the broker's real address from its configuration.
     let bypass = format!(
         "own=$({}/janus config get broker 1 --bootstrap {{bootstrap}} -o json | grep -o 'PLAINTEXT://[^,\"]*' | head -1); \
          echo hidden | kcat -P -b $own -t orders; exec {} corrected",
@@ -103,7 +103,8 @@ fn an_application_that_was_not_observed_never_passes() {
     assert!(janus("lab run lost-response").run().failure(2).contains("-- COMMAND"));
 }
 
-/// The mistake must fail with this cause in each of three repeats, and the correction must pass them.
+/// The buggy application must fail with `cause` in each of three repeats, and the corrected one
+/// must pass them.
 fn check_mistake(experiment: &str, command: &str, kind: &str, cause: &str) {
     let words = format!("{experiment} --repeats 3 -- {command}");
     for run in run_lab("fail", &words, &["mistaken"]).0 {

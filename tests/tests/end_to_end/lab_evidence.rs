@@ -52,7 +52,8 @@ impl Lab {
         path
     }
 
-    /// One fault of a second, and more settings. The file name is no valid topic name.
+    /// Writes an experiment with a one-second fault and the settings in `more`. Its file name is
+    /// not a valid topic name.
     fn experiment(&self, fault: &str, more: &str) -> PathBuf {
         let text = format!(
             "about = 'x'\nrepeats = 1\n{LOAD}{more}\n[[fault]]\nat_s = 0.2\nfor_s = 1\n{fault}\n"
@@ -145,7 +146,8 @@ fn a_kill_that_does_nothing_is_unknown_and_gets_no_other_clusters_result() {
         assert!(resumed.contains("a different cluster description"), "{resumed}");
         let both = lab.command(&experiment, "both", &format!("{beside},{}", idle.display()));
         assert!(both.run().failure(2).contains("the same name"));
-        // The records are intact, and the check says that this is all it knows.
+        // `lab check` passes because the records are intact, and notes that it verifies nothing
+        // else.
         let checked = janus("lab check").argument(&ran.directory).run().success();
         assert!(checked.stderr.contains("verifies only the records"), "{checked}");
     });

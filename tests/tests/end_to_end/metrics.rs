@@ -251,7 +251,7 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
             .iter()
             .flat_map(|scrape| scrape.samples.keys())
             .map(|series| series.split('{').next().unwrap())
-            // It has samples only with TLS, where `authentication::` checks its value.
+            // This metric has samples only with TLS. The `authentication` tests check its value.
             .chain(["janus_certificate_expiry_timestamp_seconds"])
             .collect();
         for file in ["grafana/janus.json", "prometheus/alerts.yml"] {

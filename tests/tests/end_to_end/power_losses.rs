@@ -20,7 +20,8 @@ use crate::wire;
 
 const TOPIC: &str = "accounts";
 const PARTITIONS: usize = 3;
-/// Per partition. Most keys stay untouched for several losses, so no later write hides a wrong one.
+/// Keys per partition. Most stay untouched for several power losses, so that no later write hides a
+/// wrong value.
 const KEYS: u64 = 100;
 const TRANSACTIONS_PER_LOSS: usize = 30;
 const WRITES_PER_TRANSACTION: usize = 6;
@@ -48,7 +49,8 @@ fn draw(seed: (&str, usize), limit: u64) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(seed) % limit
 }
 
-/// Its key is reused only after the next check, which keeps the log small.
+/// The record that shows that a transaction committed. Its key is reused to keep the log small, but
+/// only after the next check.
 fn receipt(transaction: usize) -> Write {
     let key = format!("receipt-{}", transaction % (2 * TRANSACTIONS_PER_LOSS));
     (key, Some(transaction.to_string()))
@@ -123,7 +125,7 @@ impl Workload {
 
         let (mut expected, mut written) = (Table::new(), 0);
         for (transaction, outcome) in self.outcomes.iter_mut().enumerate() {
-            // The first replica decides, and all others must agree.
+            // The first replica that is read settles an unknown outcome, and all others must agree.
             if *outcome.get_or_insert_with(|| records.contains(&receipt(transaction))) {
                 let writes = writes(transaction, partition);
                 written += writes.len();
@@ -215,7 +217,7 @@ fn soak_power_losses_lose_and_resurrect_nothing_in_a_compacted_topic() {
             cluster.wait_until_in_sync();
             let replicas = (1..=3).flat_map(|broker| (0..PARTITIONS).map(move |it| (broker, it)));
             compacted = replicas.map(|(broker, it)| workload.check(cluster, broker, it)).sum();
-            // The next loss hits a leader again.
+            // Restore the preferred leaders, so that the next power loss hits a leader again.
             cluster.json(&format!("topics elect {TOPIC}"));
         }
         report(format!(

@@ -84,7 +84,7 @@ fn an_only_replica_keeps_its_offsets_and_what_can_be_read() {
         cluster.expect_error("corrupt data in");
         cluster.expect_error("cannot repair");
         cluster.json("topics create orders --partitions 1 --replication-factor 1");
-        // Each is a batch of its own, and a segment holds ten.
+        // Each record fills one batch, and a segment holds ten.
         let line = |number: i64| format!("{number} {}\n", "x".repeat(100_000));
         let lines: String = (0..30).map(line).collect();
         let one_by_one = "-P -t orders -X acks=all -X batch.num.messages=1";

@@ -67,7 +67,7 @@ fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
         });
         assert_nothing_broken(&report);
         for (server, log) in cluster.logs() {
-            // The error for a message that cannot be decoded.
+            // A controller logs this text if it cannot decode a raft message.
             assert!(!log.contains("raft message from 10"), "{server}");
         }
     });

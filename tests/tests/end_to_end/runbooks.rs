@@ -23,7 +23,7 @@ fn runbook(cluster: &Cluster, page: &str, heading: &str) -> String {
     follow(cluster, page, heading, Mode::Raft, &[])
 }
 
-/// The same for a runbook that shows the mode `shown`, or needs more variables.
+/// Like [`runbook`], for a page that shows the mode `shown` or needs more variables.
 fn follow(
     cluster: &Cluster,
     page: &str,
@@ -98,7 +98,8 @@ fn wipe(cluster: &Cluster, servers: &[&str]) {
     }
 }
 
-/// Each value is the offset that it should get. A reused producer id would make the broker drop them as duplicates.
+/// Produces records whose values are their expected offsets. A reused producer ID would make the
+/// broker drop them as duplicates.
 fn produce(cluster: &Cluster, topic: &str, partition: i32, offsets: Range<u32>) {
     let values: String = offsets.map(|it| format!("{it}\n")).collect();
     cluster
@@ -243,7 +244,8 @@ fn rolling_backup() {
     });
 }
 
-/// The newest copy knows `first` as the leader of a term in which the older two elect `second`.
+/// The newest backup records `first` as the leader of a term. The controllers restored from the two
+/// older backups elect `second` in that same term.
 #[test]
 fn backups_of_controllers_with_two_leaders_in_one_term() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
@@ -443,7 +445,7 @@ fn halted_followers_and_strays() {
 #[test]
 fn locked_out() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS, "--secure"], |cluster| {
-        // Like a broker of `janus deploy init`, it does not ask for certificates by default.
+        // Like a broker from `janus deploy init`, broker 1 must not require client certificates.
         let config = path(cluster, "broker 1", "server.properties");
         let text = fs::read_to_string(&config).unwrap().replace("ssl.client.auth=required\n", "");
         fs::write(&config, &text).unwrap();
@@ -462,7 +464,8 @@ fn locked_out() {
     });
 }
 
-/// No server remembers the first recovery or the newer topic: only the logs are left. The last one lacks the export too.
+/// No server keeps metadata about the first recovery or the newer topic: only the partition logs
+/// are left. The last recovery runs without the export too.
 #[test]
 #[ignore = "make soak"]
 fn soak_repeated_recoveries_from_one_export() {

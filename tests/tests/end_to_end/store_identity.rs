@@ -135,7 +135,8 @@ fn mistype_the_chroot(cluster: &Cluster) {
         assert!(problem.contains("no cluster id") && problem.contains("/janos"), "{problem}");
     });
 
-    // Only the logs remain as evidence, as on the first start after an upgrade.
+    // Only the partition logs show that the cluster is not new, as on the first start after an
+    // upgrade.
     replace_controller_disks(cluster);
     for server in BROKERS {
         fs::remove_file(path(cluster, server, "data/janus-metadata-checkpoint")).unwrap();

@@ -15,7 +15,8 @@ fn lines(offsets: Range<i64>) -> String {
     offsets.map(|offset| format!("{offset}\n")).collect()
 }
 
-/// Each record is its own offset. The last is sent separately, so the followers know the others to be committed.
+/// Produces records whose values are their offsets. The last is sent separately, so that the
+/// followers learn that the others are committed.
 fn produce(cluster: &Cluster, topic: &str, offsets: Range<i64>) {
     for part in [offsets.start..offsets.end - 1, offsets.end - 1..offsets.end] {
         cluster.kcat(&format!("-P -t {topic} -p 0 -X acks=all")).input(lines(part)).success();
@@ -97,8 +98,8 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..100);
         cluster.json("down");
-        // As that version left them after a start with an empty store: broker 1 has not seen the right store since,
-        // and the others have created empty logs.
+        // Recreate the strays that an earlier release left after a start with an empty store.
+        // Broker 1 has not seen the right store since, and the others have created empty logs.
         for broker in 1..=3 {
             let directory = cluster.log_dir(broker);
             let stray = |topic| directory.join(format!("{topic}-0.{broker:032x}-stray"));

@@ -20,7 +20,7 @@ fn a_switch_does_not_overwrite_a_cluster_with_the_same_id() {
         let connect = theirs.status()["zookeeper"]["connect"].as_str().unwrap().to_owned();
         let runtime = Runtime::new().unwrap();
         let client = runtime.block_on(Client::connect(&connect)).unwrap();
-        // `janus up` draws a new id for each cluster.
+        // `janus up` generates a new ID for each cluster.
         let id = format!(r#"{{"version":"1","id":{}}}"#, ours.status()["cluster_id"]);
         runtime.block_on(client.set_data("/cluster/id", id.as_bytes(), None)).unwrap();
         assert_rejected(ours, &connect, "metadata of another cluster");

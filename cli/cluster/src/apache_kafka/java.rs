@@ -99,7 +99,7 @@ fn java(
     words: &[&str],
 ) -> CommandLine {
     let mut line = options.launcher.clone();
-    // A launcher may find a Java that this process does not see.
+    // Fall back to plain `java`: the launcher command may find one that this process cannot.
     let java = Search::of_this_process().java().unwrap_or_else(|_| "java".into());
     line.push(java.display().to_string());
     line.extend(flags);

@@ -43,31 +43,29 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum KafkaRelease {
     /// Apache Kafka 4.3 with a quorum of controllers (KRaft).
     Kafka43,
-    /// Apache Kafka 4.4, likewise.
+    /// Apache Kafka 4.4 in KRaft mode.
     Kafka44,
     /// Apache Kafka 3.9, the last release that supports ZooKeeper.
     Kafka39,
 }
 
-/// The configuration of an Apache Kafka cluster.
 #[derive(Clone, Debug)]
 pub struct KafkaOptions {
-    /// The release to run.
     pub release: KafkaRelease,
     /// The installation directory, with the jars in `libs`.
     pub home: PathBuf,
     /// The number of brokers. Their IDs start at 1.
     pub brokers: i32,
-    /// Controllers (101 and up), or ZooKeeper servers (1 and up).
+    /// The number of controllers (IDs from 101) or ZooKeeper servers (IDs from 1).
     pub coordinators: i32,
-    /// For every broker and controller.
+    /// Config overrides for every broker and controller.
     pub settings: Vec<(String, String)>,
     /// Use small heaps, only the C1 compiler, and no fsync in ZooKeeper, for lightly loaded clusters that must start
     /// fast. Otherwise the upstream defaults apply.
     pub small: bool,
     /// The disk fault injection library, preloaded into every server.
     pub disk_faults: Option<PathBuf>,
-    /// The same library, if it is to redirect connections and skew clocks.
+    /// The fault injection library, if it is preloaded to redirect connections and skew clocks.
     pub preload: Option<PathBuf>,
     /// The `broker.rack` of each broker.
     pub racks: BTreeMap<ServerId, String>,
@@ -90,7 +88,7 @@ pub struct KafkaCluster {
 }
 
 impl KafkaRelease {
-    /// `4.3`
+    /// The major and minor version, such as `4.3`.
     pub fn number(self) -> &'static str {
         match self {
             Self::Kafka43 => "4.3",
@@ -181,7 +179,7 @@ impl KafkaCluster {
         self.options.release
     }
 
-    /// Such as `4.3.0`.
+    /// The full Kafka version, such as `4.3.0`.
     pub fn version(&self) -> &str {
         &self.version
     }
@@ -274,7 +272,7 @@ impl KafkaCluster {
         Ok(())
     }
 
-    /// SIGKILL, and waits until the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&self, id: ServerId) -> Result<()> {
         stop::kill(id, self.running(id)?).await
     }
@@ -289,7 +287,7 @@ impl KafkaCluster {
         self.running(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
     }
 
-    /// SIGCONT.
+    /// Resumes the process with SIGCONT.
     pub async fn resume(&self, id: ServerId) -> Result<()> {
         self.running(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
     }
@@ -386,7 +384,7 @@ async fn serves(server: &Server, credentials: &Credentials, brokers: &[i32]) -> 
     let endpoint = server.endpoint();
     match server.id.role {
         Role::ZooKeeper => zookeeper::part(&endpoint).await.is_some(),
-        // A secured controller has no SASL: rejecting the login shows that it serves.
+        // A secured controller has no SASL, so a rejected login shows that it is ready.
         Role::Controller => matches!(
             Connection::open(&endpoint, credentials, ANSWER_TIMEOUT).await,
             Ok(_) | Err(ClientError::Authentication { .. })

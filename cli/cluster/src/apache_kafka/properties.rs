@@ -40,7 +40,8 @@ pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Result<Vec<(
     Ok(settings.chain(cluster.options.settings.iter().cloned()).collect())
 }
 
-/// Janus's settings, and a login for the brokers, which have no cluster secret. The last value of a key applies.
+/// The security settings of a Janus cluster, plus an inter-broker SCRAM login, because Kafka has no
+/// cluster secret. If a key is repeated, its last value applies.
 fn security(files: &SecurityFiles) -> Result<Vec<(&'static str, String)>> {
     let login = scram_login("broker", &files.admin_password()?);
     let mut settings = files.local_settings();

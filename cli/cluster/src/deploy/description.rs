@@ -10,7 +10,7 @@ use crate::secure::check_host;
 use crate::{Mode, Status, Usage};
 
 pub(super) const FIRST_CONTROLLER_ID: usize = 101;
-/// A broker's id is its position, and controller ids start at 101.
+/// Broker IDs are positions in the host list, and must stay below the first controller ID, 101.
 const HOSTS_MAX: usize = 100;
 
 /// The arguments of `janus deploy init`.
@@ -54,7 +54,7 @@ pub struct Deployment {
     /// Replaces the chroot `/janus` on the ensemble hosts.
     #[serde(default)]
     pub zookeeper_connect: Option<String>,
-    /// The lines of `zoo.cfg` that follow from the JAAS file.
+    /// The SASL settings of `zoo.cfg`, derived from the JAAS file.
     #[serde(skip)]
     pub(super) zookeeper_logins: String,
     /// What the operator should know about the files that were just written.
@@ -85,7 +85,8 @@ impl Deployment {
         }
     }
 
-    /// Checks a stored description. Release 0.2.0 stored no roles, and gave them to the first hosts.
+    /// Validates a loaded `deployment.json`. Release 0.2.0 stored no roles, and assigned them to
+    /// the first hosts.
     pub(super) fn loaded(mut self) -> Result<Self, Usage> {
         self.hosts.iter().try_for_each(|it| check_host(&it.name))?;
         if self.controller_hosts.is_empty() {

@@ -15,9 +15,9 @@ pub(super) const SHARED_FILE: &str = "cluster.properties";
 
 const VOTERS: &str = "controller.quorum.voters";
 const CONNECT: &str = "zookeeper.connect";
-/// These follow from the hosts, their roles and the mode.
+/// The keys whose values are derived from the hosts, their roles and the mode.
 pub(super) const TOPOLOGY: [&str; 3] = ["controller.quorum.bootstrap.servers", VOTERS, CONNECT];
-/// These differ from host to host.
+/// The keys whose values differ from host to host.
 pub(super) const IDENTITY: [&str; 4] =
     ["node.id", "broker.id", "broker.rack", "advertised.listeners"];
 
@@ -58,8 +58,8 @@ fn entries(list: Option<&str>) -> impl Iterator<Item = &str> {
 }
 
 impl Merged<'_> {
-    /// Rejects a setting that is both edited and shared, in different units. A server would choose by
-    /// the unit.
+    /// Rejects a setting that a host's file and the shared settings give in different units, such
+    /// as hours and milliseconds. The unit would decide which value applies.
     pub(super) fn check_units(&self, shared: &PropertiesFile) -> Result<(), Usage> {
         for own in self.edited_keys().filter(|key| self.file.get(key).is_some()) {
             if let Some(other) =
@@ -75,7 +75,7 @@ impl Merged<'_> {
         Ok(())
     }
 
-    /// The edited keys that take precedence over the description.
+    /// The keys whose edited values override the generated ones.
     pub(super) fn overrides(&self, shared: &PropertiesFile) -> BTreeSet<&str> {
         let is_described = |key: &&str| TOPOLOGY.contains(key) || shared.get(key).is_some();
         self.edited_keys().filter(is_described).collect()

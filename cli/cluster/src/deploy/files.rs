@@ -47,7 +47,7 @@ impl Deployment {
         Vec::from_iter(self.select(names).iter().map(|(_, it)| it.at(port))).join(",")
     }
 
-    /// One of [`Self::files`].
+    /// The content of the file `name` of the host at `index`.
     pub(super) fn file(&self, index: usize, name: &str) -> Option<String> {
         self.files(index).into_iter().find(|it| it.0 == name).map(|it| it.1)
     }

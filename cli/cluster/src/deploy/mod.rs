@@ -41,7 +41,7 @@ const SHARED_HEADER: &str = "\
 # log.retention.hours=720
 ";
 
-/// Existing deployments do not get these, because their servers may be of an earlier release.
+/// Settings for new deployments only. An existing one may run servers of an earlier release.
 const NEW_SETTINGS: &str = "
 # Moves the replicas of a lost broker to the others.
 janus.healing.enable=true
@@ -129,7 +129,8 @@ impl Deployment {
         Ok(Some(security))
     }
 
-    /// `None` for a new directory. Other files there could give a new cluster the identity of an old one.
+    /// Reads the deployment, or returns `None` for an empty or missing directory. Rejects a
+    /// directory with other files, which could give a new cluster the identity of an old one.
     fn read(directory: &Path) -> Result<Option<Self>> {
         let path = directory.join(MANIFEST);
         if path.exists() {

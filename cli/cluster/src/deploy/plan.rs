@@ -23,8 +23,8 @@ pub(super) struct Plan<'a> {
     previous: &'a Deployment,
     next: &'a Deployment,
     shared: PropertiesFile,
-    /// In the order of writing. `None` removes the file. A baseline follows its file, so that an
-    /// interrupted run can be repeated.
+    /// The files to write, in order. `None` removes the file. Each baseline is written after its
+    /// file, so that an interrupted run can be repeated.
     writes: Vec<(PathBuf, Option<String>)>,
     pub warnings: Vec<String>,
 }
@@ -141,7 +141,8 @@ impl<'a> Plan<'a> {
             let (path, baseline) = (self.path("hosts", index, name), self.baseline(index, name)?);
             let text = match read(&path)? {
                 Some(own) if own == generated => None,
-                // The scripts of earlier releases have no baseline, and are outdated.
+                // A script without a baseline is from an earlier release: back it up and replace
+                // it.
                 Some(own)
                     if ["start", "find-zookeeper"].contains(&name)
                         && !self.path(BASELINES, index, name).exists() =>
@@ -189,7 +190,8 @@ impl<'a> Plan<'a> {
         self.writes.push((path, Some(text)));
     }
 
-    /// Release 0.2.0 stored no baselines, but its files follow from its description.
+    /// The text that was last generated for a file. Release 0.2.0 did not store it, so for that
+    /// release it is regenerated from `deployment.json`.
     fn baseline(&self, index: usize, name: &str) -> Result<Option<String>> {
         Ok(read(&self.path(BASELINES, index, name))?.or_else(|| self.previous.file(index, name)))
     }

@@ -13,7 +13,7 @@ use crate::Usage;
 use crate::state::{Role, ServerId};
 use crate::status::{BrokerState, ControllerRole, Status};
 
-/// The server can stop if both lists are empty.
+/// The result of `janus can-stop`. The server can stop if `blockers` and `unknown` are empty.
 #[derive(Debug)]
 pub struct StopCheck {
     pub status: Status,
@@ -70,7 +70,8 @@ impl StopCheck {
     }
 }
 
-/// What depends on a server. `None` if there is no such server.
+/// The partitions or quorums that depend on a server, each with its redundancy. `None` if there is
+/// no such server.
 type Subjects = Option<Vec<(String, Redundancy)>>;
 
 fn partitions(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {

@@ -11,7 +11,7 @@ use crate::status::{BrokerState, Status};
 /// Longer than the controller needs to move leadership off a killed broker.
 const GRACE: Duration = Duration::from_millis(300);
 
-/// A cluster whose status can be taken.
+/// A source of cluster status samples.
 pub(super) trait Sample {
     async fn sample(&mut self) -> Result<Status>;
 }

@@ -41,7 +41,7 @@ pub enum Health {
     Failing,
 }
 
-/// One reason for the verdict.
+/// One finding that explains the cluster's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Reason {
     /// `Healthy` marks a notice, which does not affect clients yet.
@@ -61,9 +61,9 @@ pub struct Reason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Unchecked {
     pub subject: Subject,
-    /// `the controllers were not checked`
+    /// What was skipped, such as `the controllers were not checked`.
     pub summary: String,
-    /// Why, and what would allow the check.
+    /// Why the check was skipped, and how to enable it.
     pub detail: String,
 }
 
@@ -90,13 +90,13 @@ pub enum Subject {
 #[serde(rename_all = "lowercase")]
 pub enum Contact {
     Responding,
-    /// It responds, but does not accept our credentials.
+    /// The server responds, but rejects our credentials.
     Rejected,
-    /// No process listens at its address.
+    /// The connection was refused: no process listens at the server's address.
     Refused,
-    /// It hangs, is still starting, or cannot be reached.
+    /// The server hangs, is still starting, or is unreachable.
     Silent,
-    /// No request was sent to it.
+    /// No request was sent to the server.
     #[default]
     Unknown,
 }

@@ -12,10 +12,10 @@ use crate::state::{Role, ServerId};
 use crate::status::{BrokerState, BrokerStatus, Status, ZooKeeperServerStatus, ZooKeeperStatus};
 use crate::view::{BrokerView, PartitionView};
 
-/// How many partitions are named. The counts are complete.
+/// The maximum length of each list of partition names. The partition counts are not capped.
 const NAMES_MAX: usize = 100;
 
-/// A pure function of what was observed.
+/// Computes the cluster status from a probe's observation, without IO.
 pub(super) fn assess(seen: &Observation) -> Status {
     let controllers = Controllers::of(seen);
     let (local, reply, view) =
@@ -64,7 +64,8 @@ pub(super) fn assess(seen: &Observation) -> Status {
     status
 }
 
-/// Names the ensemble in use, so that a mistyped address is visible.
+/// Why the metadata store is rejected. Includes the ZooKeeper connect string, so that a mistyped
+/// address is visible.
 fn store_problem(reply: &DescribeQuorumReply) -> Option<String> {
     let problem = reply.store_problem()?;
     Some(match reply.zookeeper_connect.as_str() {
@@ -77,7 +78,7 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
     let listed = seen.listing.as_ref().map(|it| &it.brokers);
     let registered = seen.view.as_ref().map(|it| &it.brokers).or(listed);
     let mut brokers: BTreeMap<i32, BrokerStatus> = BTreeMap::new();
-    // Apache Kafka before 4.0 does not list a dead broker, but its replicas name it.
+    // Apache Kafka before 4.0 does not list a dead broker, so find it in the replica assignments.
     for partition in seen.view.iter().flat_map(|it| &it.partitions) {
         for id in &partition.replicas {
             let broker = brokers.entry(*id).or_default();
@@ -154,7 +155,8 @@ fn ensemble(seen: &Observation, has_controller: bool) -> Option<ZooKeeperStatus>
     let addresses = resolved.unwrap_or_else(|| ensemble_addresses(&connect));
     let local =
         |address: &str| seen.local_servers(Role::ZooKeeper).find(|it| it.1.endpoint == address);
-    // A controller is active only while the ensemble serves. If no server responds to us then, the fault is on our side.
+    // An active controller implies a working ensemble. If no ZooKeeper server responds in that
+    // case, the fault is in this machine's connectivity.
     let are_reachable = !has_controller
         || addresses
             .iter()
@@ -188,7 +190,7 @@ fn zookeeper_server(
         _ if has_no_process => "down",
         Some(Ok(ZooKeeperMode::Leader)) => "leader",
         Some(Ok(ZooKeeperMode::Follower)) => "follower",
-        // A local server allows the command, but closes connections while it starts.
+        // A local ZooKeeper server allows `srvr`, but closes connections while it starts.
         Some(Ok(ZooKeeperMode::Undisclosed)) if local.is_some() => "down",
         Some(Ok(ZooKeeperMode::NotServing) | Err(_)) => "down",
         Some(Ok(ZooKeeperMode::Undisclosed)) | None => "unknown",

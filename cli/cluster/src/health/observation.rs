@@ -34,7 +34,7 @@ pub(super) struct Observation {
     /// `zookeeper.connect` of an Apache Kafka broker.
     pub kafka_ensemble: Option<String>,
     pub zookeeper: Responses<ZooKeeperMode>,
-    /// The servers of each connect string that consists of one name.
+    /// The resolved server addresses of each ZooKeeper connect string that has a single host name.
     pub resolved_ensembles: BTreeMap<String, Vec<String>>,
     pub view: Option<View>,
     /// `min.insync.replicas` of the topics that have under-replicated partitions.
@@ -50,7 +50,7 @@ pub(super) struct Local {
     pub zookeeper_connect: Option<String>,
     /// Whether the cluster uses its own ZooKeeper servers, or is switching to them.
     pub needs_own_ensemble: bool,
-    /// A controller's disk belongs to another cluster.
+    /// Set if a controller's disk is formatted for another cluster.
     pub store_problem: Option<String>,
 }
 
@@ -83,7 +83,7 @@ pub(super) struct Listing {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Storage {
     pub disks: Disks,
-    /// Only Janus reports these.
+    /// The number of stray logs. Only Janus brokers report it.
     pub strays: Option<usize>,
     pub broker_id: Option<i32>,
     pub halted: Vec<String>,
@@ -91,7 +91,7 @@ pub(super) struct Storage {
     pub full_directories: Vec<String>,
     pub corrupt: Vec<String>,
     pub is_stopping: Option<bool>,
-    /// The partitions that it leads without accepting writes.
+    /// The partitions that the broker leads without accepting writes.
     pub read_only: Vec<String>,
 }
 
@@ -99,10 +99,11 @@ pub(super) struct Storage {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Configured {
     pub controllers: Vec<String>,
-    /// Its two lists of controllers may spell an address differently, so this counts the longer one.
+    /// The length of the longer of the broker's two configured controller lists. Their union could
+    /// count a controller twice, under two spellings of its address.
     pub controller_count: usize,
     pub zookeeper_connect: Option<String>,
-    /// The result of [`config::compared::values`].
+    /// The settings that servers should agree on, from [`config::compared::values`].
     pub compared: BTreeMap<&'static str, String>,
     /// The keys that have a cluster-wide dynamic value.
     pub dynamic: BTreeSet<String>,
@@ -116,7 +117,7 @@ pub(super) enum Relayed {
     /// The broker has no such API, or returned an error that says nothing about the controllers.
     Unsupported,
     Denied,
-    /// The broker responds to other requests, so it has no active controller.
+    /// DescribeQuorum timed out although the broker responds, so it reaches no active controller.
     TimedOut,
     Described(QuorumView),
 }
@@ -126,9 +127,9 @@ pub(super) enum Relayed {
 pub(super) enum ZooKeeperMode {
     Leader,
     Follower,
-    /// It runs, but is not part of a quorum.
+    /// The server runs, but is not part of a quorum.
     NotServing,
-    /// The command is not allowed, or the port requires TLS.
+    /// `srvr` is not allowed, or the port requires TLS.
     Undisclosed,
 }
 

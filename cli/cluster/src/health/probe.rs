@@ -47,7 +47,7 @@ const TOPICS_MAX: usize = 1000;
 #[derive(Debug)]
 pub struct Probe {
     target: Target,
-    /// The brokers of the last observation, which may outlive the bootstrap servers.
+    /// The brokers that the last probe found, in case the bootstrap servers go down.
     known_brokers: Vec<String>,
     connections: Connections,
     response_timeout: Duration,
@@ -118,7 +118,8 @@ impl Probe {
         Self { controllers: Some((cluster_id, addresses)), ..self }
     }
 
-    /// Servers that are down are part of the result. Rejected credentials are an error.
+    /// Probes the cluster. Servers that are down appear in the status, but rejected credentials are
+    /// an error.
     pub async fn status(&mut self) -> Result<Status> {
         settled(self).await
     }
@@ -221,7 +222,8 @@ struct Round<'a> {
     seen: Observation,
     asked: BTreeSet<(Role, String)>,
     pending: FuturesUnordered<BoxFuture<'a, Response>>,
-    /// Requests about the controllers. They are dropped once the active one is known.
+    /// Pending requests to brokers about the quorum. They are dropped once the active controller is
+    /// known.
     relays: FuturesUnordered<BoxFuture<'a, Response>>,
     relays_sent: usize,
     /// A broker that has reached the active controller, and so has current metadata.
@@ -386,7 +388,8 @@ impl<'a> Round<'a> {
         }));
     }
 
-    /// Follows the request for the configuration, and reuses its connection to save a login.
+    /// Queries a broker's log directories. Runs after DescribeConfigs and reuses its connection, to
+    /// avoid another login.
     fn ask_storage(&mut self, address: String) {
         let (connections, limit) = (self.connections, self.limit());
         self.pending.push(Box::pin(async move {
@@ -404,7 +407,8 @@ impl<'a> Round<'a> {
         self.send(Role::Broker, address, request.boxed(), Response::Broker);
     }
 
-    /// A local controller is asked at its own port, because the others may know it by a proxy.
+    /// Queries a quorum member. A local controller is contacted at its own port, because `address`
+    /// may be that of a proxy.
     fn ask_member(&mut self, id: i32, address: &str) {
         let local = self.seen.local_server(ServerId::controller(id));
         if local.is_none_or(|it| it.pid.is_none()) {
@@ -515,7 +519,8 @@ fn read_local(state: &ClusterState, data: &Path) -> Local {
         metrics: server.metrics_endpoint(),
         directory_id: server.id.meta_property(data, "directory.id"),
     };
-    // Such a controller rejects every request, so only its disk shows the cause.
+    // A controller formatted for another cluster rejects every request, so only its
+    // `meta.properties` shows the cause.
     let store_problem = state.of_role(Role::Controller).find_map(|server| {
         let found = server.id.meta_property(data, "cluster.id")?;
         (found != state.cluster_id).then(|| {

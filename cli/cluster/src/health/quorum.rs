@@ -26,7 +26,7 @@ pub(super) struct Controllers {
     /// Whether a controller that does not respond to this machine counts as down. It does not if none responds although
     /// the brokers reach the active one: then the fault is on our side.
     pub are_reachable: bool,
-    /// The result of [`missing_vote`] for each controller that has one.
+    /// For each controller without a vote, the command that makes it a voter.
     pub missing_votes: BTreeMap<i32, String>,
 }
 
@@ -53,7 +53,8 @@ impl Controllers {
         let are_reachable = seen.local.is_some()
             || direct.view.is_some()
             || (seen.has_secret && seen.relayed.active().is_none());
-        // A broker relays only the active controller's response, except that it repeats one about a rejected store.
+        // A response that a broker forwards comes from the active controller. The exception is a
+        // report of a rejected store, which the broker repeats and which may be stale.
         let is_current = |view: &&QuorumView| {
             view.active.is_some() && (view.store_problem.is_none() || !are_reachable)
         };

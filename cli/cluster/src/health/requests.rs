@@ -1,4 +1,4 @@
-//! The single requests of a probe. The caller limits the time that each may take.
+//! The individual requests of a health probe. The caller sets their timeouts.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -106,7 +106,7 @@ impl Connections {
         }
     }
 
-    /// `id` must be that of the broker at `address`.
+    /// Reads the configuration of broker `id`, which must be the broker at `address`.
     pub(super) async fn configured(&self, address: &str, id: i32) -> Result<Configured> {
         let keys = [
             "controller.quorum.bootstrap.servers",
@@ -143,7 +143,7 @@ impl Connections {
         Ok(View::of_metadata(&metadata, cluster.as_ref()))
     }
 
-    /// Leaves out the topics whose configuration we may not read.
+    /// Reads `min.insync.replicas` of topics. Omits those whose configs we may not describe.
     pub(super) async fn min_isr(
         &self,
         address: &str,
@@ -172,7 +172,8 @@ impl Connections {
         Ok(response)
     }
 
-    /// A request that fails or is cancelled drops its connection.
+    /// Takes an idle connection out of the pool, or opens one. A request that fails or is cancelled
+    /// therefore drops its connection.
     async fn take(&self, address: &str) -> Result<Connection, ClientError> {
         let idle = self.idle().get_mut(address).and_then(Vec::pop);
         match idle {

@@ -1,4 +1,4 @@
-//! The model against simulated clusters, as each kind of user would observe them.
+//! Tests the health model on simulated clusters, with each level of access.
 
 use std::collections::BTreeMap;
 
@@ -210,7 +210,7 @@ impl World {
     }
 }
 
-/// The servers that the reasons name.
+/// The servers that the status reports problems for.
 fn blamed(status: &Status) -> Vec<ServerId> {
     let servers = status.reasons.iter().flat_map(|reason| {
         let role = match reason.subject {

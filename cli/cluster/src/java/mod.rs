@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 #[cfg(test)]
 mod tests;
 
-/// The search as a shell script.
+/// The shell script that finds Java and ZooKeeper on a deployed host.
 pub(crate) const FIND_ZOOKEEPER: &str = include_str!("find-zookeeper.sh");
 /// The names and contents of the files that must be on the class path of [`ZooKeeper::Release`].
 pub(crate) const LOGGING: [(&str, &str); 2] = [
@@ -87,7 +87,7 @@ impl ZooKeeper {
         }
     }
 
-    /// The directory that [`Self::in_home`] finds it in.
+    /// The installation directory, as passed to [`Self::in_home`].
     pub(crate) fn home(&self) -> &Path {
         match self {
             Self::Package(jars) => jars,
@@ -106,7 +106,7 @@ impl ZooKeeper {
     }
 }
 
-/// One place of a search: its name in the error message, and the directories that it stands for.
+/// A search location: its name in the error message, and its candidate directories.
 type Location = (String, Vec<PathBuf>);
 
 /// The environment and the file system that are searched.
@@ -185,7 +185,7 @@ impl Search {
         (format!("PATH ({script})"), Vec::from_iter(home))
     }
 
-    /// Several usual locations as one, ordered by their versions of ZooKeeper.
+    /// Combines the directories that match `patterns` into one location, newest ZooKeeper first.
     fn newest_first(&self, patterns: &[&str]) -> Location {
         let (names, homes): (Vec<_>, Vec<_>) = patterns.iter().map(|it| self.usual(it)).unzip();
         let mut homes = homes.concat();

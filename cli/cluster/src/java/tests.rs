@@ -1,4 +1,4 @@
-//! The search and its shell script, on directories that imitate installations.
+//! Tests the search for Java and ZooKeeper, and `find-zookeeper.sh`, on fake installations.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
@@ -48,7 +48,8 @@ impl Machine {
         script.env_clear().envs(self.search.variables.clone()).output().unwrap()
     }
 
-    /// Java and the class path, or the error, without the root. The script must agree.
+    /// Returns Java and the class path, or the error, with the root directory stripped. Asserts
+    /// that the shell script gives the same result.
     #[track_caller]
     fn find(&self) -> String {
         let root = &self.search.root;
@@ -118,7 +119,7 @@ fn each_java_takes_precedence_over_those_before_it() {
 #[test]
 fn errors_name_the_places_and_the_variable() {
     let machine = Machine::new();
-    // Neither is a server.
+    // Neither jar contains a ZooKeeper server.
     machine.add("opt/kafka/libs/kafka_2.13-4.3.0.jar");
     machine.add("opt/zookeeper/lib/zookeeper-jute-3.9.3.jar");
     let error = machine.find();

@@ -95,7 +95,7 @@ impl Observer {
         Transactions { listing, open }
     }
 
-    /// Asks about every partition, so it runs only when a user requests it.
+    /// Queries every partition, so it runs only when a user requests it.
     pub(crate) async fn list_hanging_transactions(&self) -> Result<Listing<OpenTransaction>> {
         let hanging = self.client().await?.hanging_transactions(None).await?;
         let mut gaps = Vec::new();

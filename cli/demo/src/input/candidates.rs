@@ -17,9 +17,9 @@ pub(super) struct Sample {
 /// Why a cell cannot be parsed.
 #[derive(Debug)]
 pub(super) enum Mismatch {
-    /// It has none of the formats.
+    /// The cell matches none of the formats.
     Unknown,
-    /// It has a format that this earlier cell ruled out.
+    /// The cell matches only a format that this earlier cell ruled out.
     Conflict(Sample),
 }
 

@@ -68,7 +68,8 @@ impl Layout {
             let record = csv_reader(*delimiter, text.as_bytes()).into_records().next();
             let names = record.and_then(Result::ok).map(|it| cells(&it)).unwrap_or_default();
             let words = names.iter().filter(|name| name.starts_with(char::is_alphabetic));
-            // One known name, such as "Total", also occurs outside the header.
+            // A single known column name, such as "Total", scores the same as none, because it also
+            // occurs outside the header.
             (score(&names).max(1), words.count())
         });
         let (lines_above_header, delimiter) = best.unwrap_or((0, b','));
@@ -224,7 +225,7 @@ impl Read for Feed {
 }
 
 fn open(path: &Path) -> Result<Lines<File>, InputError> {
-    // The file is read more than once.
+    // Reject pipes, because the file is read more than once.
     if path.exists() && !path.is_file() {
         return Err(io_error(path, io::Error::other("not a regular file; save the input to one")));
     }

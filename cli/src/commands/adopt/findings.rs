@@ -50,7 +50,8 @@ impl Findings {
         }
     }
 
-    /// Without the newer keys, Kafka 2.8 takes its address from these.
+    /// Checks the deprecated keys from which Kafka 2.8 takes its address if the newer ones are
+    /// unset.
     pub(super) fn of_legacy_address(&mut self, kafka: &Properties) {
         for (old, default, new) in [
             ("port", "9092", "listeners"),
@@ -119,7 +120,8 @@ impl Findings {
         self.of_image_for_janus(image);
     }
 
-    /// Stopping a cluster shrinks its ISRs, so this applies only while it runs.
+    /// Checks the ISRs of a running cluster. Those of a stopped one have shrunk during its
+    /// shutdown.
     pub(super) fn of_running_replicas(&mut self, image: &ClusterImage) {
         if let Some(behind) = partitions(image, |it| it.isr.len() < it.replicas.len()) {
             self.blockers
@@ -292,7 +294,7 @@ impl Findings {
                         old.path.display(),
                         old.magic
                     )),
-                    // Retention may have removed it meanwhile.
+                    // Retention may have deleted the file meanwhile.
                     Err(error) if error.source.kind() == std::io::ErrorKind::NotFound => {}
                     Err(error) => self.blockers.push(error.to_string()),
                 }

@@ -17,7 +17,8 @@ use super::translation::{Additions, Properties, Source, Translation, list, rende
 use super::{Prepare, check_unused, identify, load, load_broker, log_dirs, report};
 use crate::arguments::Common;
 
-/// A broker writes this file when it gets metadata, and a controller its own when a broker has.
+/// Files that show that a Janus broker has received metadata. The broker writes the first, and a
+/// controller the second.
 const CHECKPOINTS: [&str; 2] = ["janus-metadata-checkpoint", "janus-store-checkpoint"];
 const META_PROPERTIES: &str = "meta.properties";
 const WAY_BACK: &str =
@@ -107,7 +108,7 @@ impl Node {
         }
         if findings.blockers.is_empty() {
             options.format_controller(cluster_id)?;
-            // Kafka is locked out before the copy exists, so that the copy cannot become outdated.
+            // Lock Kafka out before copying its metadata, so that the copy cannot become stale.
             for directory in &self.directories {
                 kraft_directory::adopt(directory, controller_dir)?;
             }
@@ -142,7 +143,7 @@ impl Node {
             findings.blockers.push(format!("Kafka's metadata log {} is missing", log.display()));
         }
         if findings.blockers.is_empty() && !dry_run {
-            // The controller must never start with its copy, which Kafka is about to outdate.
+            // Keep the Janus controller from starting: its metadata becomes stale once Kafka runs.
             if let Some(path) =
                 controller_dir.map(|it| it.join(META_PROPERTIES)).filter(|it| it.exists())
             {

@@ -358,7 +358,7 @@ impl Undo {
         let properties = read(&self.config)?;
         if is_kraft(&properties) {
             let kafka = Plan { config: self.config.clone(), set: Vec::new() }.properties()?;
-            // The file of a Janus broker may have process.roles too.
+            // A Janus broker's file may also set `process.roles`, so look for a KRaft metadata log.
             let directories = kafka
                 .get("metadata.log.dir")
                 .map_or_else(|| log_dirs(&kafka), |it| vec![it.into()]);
@@ -413,7 +413,7 @@ fn is_kraft(kafka: &Properties) -> bool {
     !list(kafka, "process.roles").is_empty()
 }
 
-/// Never empty.
+/// The configured log directories. Never empty.
 fn log_dirs(kafka: &Properties) -> Vec<PathBuf> {
     let listed = ["log.dirs", "log.dir"].map(|key| list(kafka, key));
     let listed = listed.into_iter().find(|it| !it.is_empty());

@@ -45,9 +45,9 @@ pub(crate) struct Verify {
 /// All maps are keyed by a description of the entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Snapshot {
-    /// These must stay equal.
+    /// Values that must not change.
     values: BTreeMap<String, String>,
-    /// These may only grow.
+    /// Offsets that may only increase.
     offsets: BTreeMap<String, i64>,
     /// The last offset and the CRC of its batch. Compacted topics have none, because compaction rewrites batches.
     batches: BTreeMap<String, (i64, u32)>,

@@ -30,7 +30,7 @@ impl Run {
         let hangs = experiments.iter().find(|(it, _)| it.name == HANGS).cloned();
         let delivered = hangs.map(|(it, experiment)| {
             let timeouts = Timeouts::Default;
-            // Its faults last up to half a minute each.
+            // Limit the repeats: with default timeouts, each fault lasts up to half a minute.
             let repeats = experiment.repeats.min(DELIVERED_REPEATS);
             // Drop the limits, which assume shorter timeouts.
             let limits = Limits::default();

@@ -28,7 +28,7 @@ pub(crate) struct MetadataExportCommand {
     file: Option<PathBuf>,
 }
 
-/// The first line.
+/// The first line of an export.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Header {
     /// The format of the file: the `janus.version` of the cluster.

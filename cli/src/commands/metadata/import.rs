@@ -133,7 +133,8 @@ fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> 
     let acls = acls
         .chunks(ACLS_PER_COMMAND)
         .map(|it| ("create ACLs".to_owned(), Command::CreateAcls(it.to_vec())));
-    // A credential for a second mechanism would be a second password. An equal one is from an interrupted import.
+    // Adding a credential for another mechanism would give the user a second password. A credential
+    // equal to the exported one is from an interrupted import.
     let has_own_password = |user: &str| {
         ScramMechanism::ALL.into_iter().any(|mechanism| {
             let own = here.scram_credential(user, mechanism);

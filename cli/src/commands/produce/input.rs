@@ -47,7 +47,7 @@ impl Input {
         if read_as == Some(ReadAs::Bytes) || !file.metadata().with_context(context)?.is_file() {
             return Ok(Self::new(Box::new(file), read_as, warn));
         }
-        // Checked in full first, so that an error in the last line produces nothing.
+        // Validate the whole file first, so that no record is produced if its last line is invalid.
         let binary = first_binary_line(&file, key_separator, read_as.is_none());
         let binary = binary.map_err(explain).with_context(context)?;
         file.rewind().with_context(context)?;

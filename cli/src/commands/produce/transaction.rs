@@ -66,7 +66,8 @@ impl Transaction {
                     if matches!(&error, KafkaError::Transaction(it) if it.txn_requires_abort()) {
                         producer.abort_transaction(ABORT_TIMEOUT).ok();
                     }
-                    // The state of a transactional ID is that of its newest producer.
+                    // `transactions describe` shows the newest producer, so it cannot help a fenced
+                    // one.
                     let advice = if is_fenced(producer) {
                         "this producer was fenced by --transaction-timeout, another producer with the same ID, or \
                          `janus transactions abort`; check with `janus consume` whether the records are there"

@@ -55,7 +55,7 @@ pub(crate) struct Elect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Selection {
     topic: String,
-    /// Empty: all.
+    /// Empty selects all partitions.
     partitions: BTreeSet<i32>,
 }
 
@@ -124,7 +124,7 @@ impl Move {
                 ));
             }
         }
-        // An interrupted command has left these in progress.
+        // Include the reassignments that an interrupted command left in progress.
         let planned: BTreeSet<_> = moves.iter().map(Placement::name).collect();
         moves.splice(..0, in_progress(&layout).filter(|it| !planned.contains(&it.name())).cloned());
         if !self.dry_run {

@@ -35,7 +35,7 @@ impl Folder {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// The same with `-o json`.
+    /// Runs a command with `-o json` and parses its output.
     pub(crate) fn json(&self, line: &str) -> Value {
         let text = self.run(&format!("{line} -o json"));
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("janus {line}: {error}: {text}"))

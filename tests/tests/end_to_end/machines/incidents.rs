@@ -24,7 +24,8 @@ fn steps(page: &str, heading: &str) -> Vec<Example> {
     steps.retain(|it| it.heading == heading && (it.is_for_machine || !it.is_for_local));
     assert!(!steps.is_empty(), "{page} has no runbook {heading}");
     for step in &mut steps {
-        // Which copy is the newest depends on the incident. The tests of local clusters check those lines.
+        // Skip the lines that name the newest metadata copy, which depends on the incident. The
+        // tests of local clusters check them.
         let is_general =
             |line: &&str| !line.contains(", offset ") && !line.contains("recovered from");
         step.shown = Vec::from_iter(step.shown.lines().filter(is_general)).join("\n");

@@ -134,7 +134,7 @@ impl Rules<'_> {
         };
         let lost = seen.bootstrap.iter().filter(|it| contact(&seen.brokers, it).is_lost());
         let unknown = Vec::from_iter(lost.clone().filter(|it| !is_known(it)));
-        // An address may be another name of a broker that is already reported.
+        // An unknown address may be an alias of a broker that is already reported as unreachable.
         let reported = status.brokers.iter().filter(|it| it.contact != Contact::Responding).count();
         if unknown.is_empty() || status.brokers.is_empty() || lost.count() <= reported {
             return;
@@ -217,7 +217,8 @@ impl Rules<'_> {
             let what = format!("stopped replicating {}", some(halted));
             add(Failing, what, Some("the leader lacks committed records"));
         }
-        // A replica stays offline only while it is, or may become, the leader.
+        // The cluster is failing, because a replica stays offline only while it is, or may become,
+        // the leader.
         if !offline.is_empty() {
             add(Failing, format!("has no usable log of {}", some(offline)), None);
         }

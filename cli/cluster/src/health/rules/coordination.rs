@@ -32,7 +32,8 @@ impl Rules<'_> {
         let of_role = |role: &'static str| servers.iter().filter(move |it| it.role == role);
         let (all, needed) = (servers.len(), servers.len() / 2 + 1);
         let (down, unknown) = (of_role("down").count(), of_role("unknown").count());
-        // A connect string may name only some servers, so the count decides only if all servers are known to be ours.
+        // An external connect string may list only some servers, so check for a majority only in
+        // the local cluster's own ensemble.
         let is_own = self.seen.local.as_ref().is_some_and(|it| it.needs_own_ensemble);
         if down == all || (is_own && all - down < needed) {
             let up = servers.iter().filter(|it| it.contact == Contact::Responding).count();

@@ -18,7 +18,7 @@ mod coordination;
 mod healing;
 mod settings;
 
-/// How many names a sentence lists.
+/// The maximum number of names in one message.
 const NAMES_MAX: usize = 3;
 
 struct Rules<'a> {
@@ -64,7 +64,7 @@ pub(super) fn broker_is_controller(seen: &Observation) -> bool {
         && seen.listing.as_ref().is_some_and(|it| it.controller_id.is_some())
 }
 
-/// A partition without a leader rejects everything, and is reported separately.
+/// False for a partition without a leader, which is reported as offline instead.
 pub(super) fn is_under_min_isr(seen: &Observation, partition: &PartitionView) -> bool {
     partition.leader.is_some()
         && partition.misses_replicas()

@@ -26,7 +26,7 @@ impl Rules<'_> {
                 record(ServerId::broker(*id), key, value.clone());
             }
         }
-        // Controllers report their files, which a cluster-wide dynamic value overrides.
+        // Controllers report their static config, which a cluster-wide dynamic value overrides.
         let is_dynamic = |key: &str| seen.configured.values().any(|it| it.dynamic.contains(key));
         for (_, reply) in self.status.controllers.iter().filter_map(|it| seen.reply_of(it.id)) {
             let values = compared::values(|key| {
