@@ -17,7 +17,7 @@ use crate::commands::{
     servers, status, strays, topics, transactions, up, users,
 };
 use crate::contexts::{Context, Contexts};
-use crate::output::{Format, Output, confirm, is_person_there};
+use crate::output::{Format, Output, can_prompt, confirm};
 use client::{Bootstrap, Client, Credentials, WaitPolicy};
 use cluster::{LocalCluster, find_binaries};
 
@@ -409,7 +409,7 @@ impl Common {
             Chosen::Unnamed => (BOOTSTRAP_DEFAULT.to_owned(), false),
             Chosen::Address(_) | Chosen::Context(_) => return Ok(()),
         };
-        match yes || !(needs_a_person || is_person_there()) {
+        match yes || !(needs_a_person || can_prompt()) {
             true => Ok(()),
             false => confirm(&format!("Delete {what} on {where_}?")),
         }

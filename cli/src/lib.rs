@@ -38,7 +38,7 @@ pub(crate) struct Unknown(pub(crate) String);
 /// The failure is already in the output: exit status 1, without a further message.
 #[derive(Debug, thiserror::Error)]
 #[error("see above")]
-pub(crate) struct Told;
+pub(crate) struct AlreadyReported;
 
 /// How long to wait for work that an interrupted command left on other threads.
 const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -69,7 +69,7 @@ async fn run(build: Build) -> ExitCode {
     };
     match arguments.run().await {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.is::<Told>() => ExitCode::FAILURE,
+        Err(error) if error.is::<AlreadyReported>() => ExitCode::FAILURE,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             output::print_stderr(&format!("error: {error:#}"));

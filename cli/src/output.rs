@@ -187,13 +187,13 @@ impl Table {
 }
 
 /// Whether stdin is a terminal, so that the user can be prompted.
-pub(crate) fn is_person_there() -> bool {
+pub(crate) fn can_prompt() -> bool {
     io::stdin().is_terminal()
 }
 
 /// Prompts for confirmation. Fails without a terminal.
 pub(crate) fn confirm(question: &str) -> Result<()> {
-    if !is_person_there() {
+    if !can_prompt() {
         return Err(Usage::new(format!(
             "{question} Cannot prompt without a terminal; add --yes to confirm"
         ))

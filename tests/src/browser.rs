@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::{Background, Program, eventually};
 
 /// The timeout of one WebDriver command, so that a hung page fails its test.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Chromium's engine without its user interface, which takes a sixth of the CPU time to start.
 const BROWSER: &str = "/usr/bin/chromium-headless-shell";
 /// Disables background activity, so that the browser loads only the page under test.
@@ -144,7 +144,7 @@ pub fn http(
     body: &str,
 ) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
     let mut head = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\n");
     if headers.iter().all(|(name, _)| *name != "Host") {
         head += &format!("Host: {address}\r\n");

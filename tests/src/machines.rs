@@ -162,7 +162,7 @@ impl Machines {
             servers: RefCell::default(),
             expected_errors: RefCell::default(),
         };
-        machines.lay_the_network();
+        machines.create_network();
         if setup == Setup::Bare {
             MACHINES.into_iter().for_each(|number| machines.build(number));
             return machines;
@@ -284,7 +284,7 @@ impl Machines {
     }
 
     /// Creates the bridge that connects the machines, and their host names.
-    fn lay_the_network(&self) {
+    fn create_network(&self) {
         let root = self.folder.join(MEMORY);
         // `ip netns` stores its names under `/run`. Keep them private to this test.
         run("mount -t tmpfs tmpfs /run");

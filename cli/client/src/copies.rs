@@ -37,7 +37,7 @@ impl Copies {
     }
 
     /// Checks the replicas in `behind` for progress. Fails if there was none within the timeout.
-    pub async fn go_on(&mut self, client: &mut Client, behind: &Behind) -> Result<()> {
+    pub async fn check_progress(&mut self, client: &mut Client, behind: &Behind) -> Result<()> {
         if behind.len() < self.fewest {
             (self.fewest, self.bytes) = (behind.len(), 0);
             self.wait.moved();

@@ -14,20 +14,16 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The metadata topic, which a DescribeQuorum request must name.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The timeout of one diagnostic request. A broker that is waiting for a controller takes longer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The activity of the producer or consumer that is being monitored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
     /// Producing to a topic.
-    Write {
-        topic: String,
-    },
+    Write { topic: String },
     /// Consuming from a topic.
-    Read {
-        topic: String,
-    },
+    Read { topic: String },
 }
 
 impl Client {
@@ -75,11 +71,11 @@ impl Client {
         if matches!(work, Work::Read { .. }) {
             return (code != ErrorCode::None).then(|| format!("topic '{topic}': {code}"));
         }
-        if let Some(trouble) = self.too_few_in_sync(found).await {
-            return Some(trouble);
+        if let Some(problem) = self.too_few_in_sync(found).await {
+            return Some(problem);
         }
-        let trouble = self.diagnose_controllers().await;
-        trouble.or_else(|| {
+        let problem = self.diagnose_controllers().await;
+        problem.or_else(|| {
             Some(match code {
                 ErrorCode::None => format!("the leaders of '{topic}' are not acknowledging writes"),
                 code => format!("topic '{topic}': {code}"),
@@ -111,11 +107,11 @@ impl Client {
         let partition = partition_of(group, count);
         let partitions = topic.partitions.into_iter().filter(|it| it.partition_index == partition);
         let topic = MetadataResponseTopic { partitions: partitions.collect(), ..topic };
-        let trouble = match topic.partitions.first().filter(|it| it.leader_id < 0) {
+        let problem = match topic.partitions.first().filter(|it| it.leader_id < 0) {
             Some(partition) => without_leader(OFFSETS_TOPIC, partition),
             None => self.too_few_in_sync(&topic).await?,
         };
-        Some(format!("the coordinator of group '{group}' is unavailable: {trouble}"))
+        Some(format!("the coordinator of group '{group}' is unavailable: {problem}"))
     }
 
     async fn too_few_in_sync(&mut self, topic: &MetadataResponseTopic) -> Option<String> {
@@ -137,7 +133,7 @@ impl Client {
         let partition = PartitionData { partition_index: 0 };
         let topic = TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] };
         let request = DescribeQuorumRequest { topics: vec![topic] };
-        let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.call_controller(&request)).await;
+        let asked = tokio::time::timeout(RESPONSE_TIMEOUT, self.call_controller(&request)).await;
         let active = match asked {
             Ok(Ok(response)) if response.error_code == 0 => {
                 let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
@@ -154,12 +150,12 @@ impl Client {
 
     async fn metadata_now(&mut self, topic: &str) -> Option<MetadataResponse> {
         let topics = [topic.to_owned()];
-        let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.metadata(Some(&topics))).await;
+        let asked = tokio::time::timeout(RESPONSE_TIMEOUT, self.metadata(Some(&topics))).await;
         asked.ok()?.ok()
     }
 
     async fn number_of(&mut self, resource: &Resource, key: &str) -> Option<usize> {
-        let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.describe_configs(resource)).await;
+        let asked = tokio::time::timeout(RESPONSE_TIMEOUT, self.describe_configs(resource)).await;
         let configs = asked.ok()?.ok()?;
         configs.iter().find(|it| &*it.name == key)?.value.as_deref()?.parse().ok()
     }

@@ -95,7 +95,7 @@ impl Client {
     pub async fn connect_with(bootstrap: &Bootstrap, wait_policy: WaitPolicy) -> Result<Self> {
         let credentials = bootstrap.credentials.clone();
         let bootstrap = config::address::bootstrap_servers(bootstrap);
-        let any = first_that_answers(&bootstrap, &credentials, wait_policy.call_timeout()).await?;
+        let any = connect_to_any(&bootstrap, &credentials, wait_policy.call_timeout()).await?;
         let mut client = Self {
             bootstrap,
             credentials,
@@ -167,7 +167,7 @@ impl Client {
         match self.any.call(request).await {
             Err(ClientError::Unreachable { .. }) => {
                 let known = self.brokers.values().chain(&self.bootstrap).cloned();
-                self.any = first_that_answers(
+                self.any = connect_to_any(
                     &Vec::from_iter(known),
                     &self.credentials,
                     self.wait_policy.call_timeout(),
@@ -262,8 +262,8 @@ impl Client {
     ) -> Result<()> {
         let mut reason = format!("group '{group}' has no coordinator: {error}");
         let is_long = wait.waited() >= LONG_WAIT;
-        if is_long && let Some(trouble) = self.diagnose_group(group).await {
-            reason = trouble;
+        if is_long && let Some(problem) = self.diagnose_group(group).await {
+            reason = problem;
         }
         wait.still_waiting(&reason)?;
         let pause = if is_long { LONG_RETRY_INTERVAL } else { RETRY_INTERVAL };
@@ -386,7 +386,7 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
 }
 
 /// Connects to all addresses concurrently, because some brokers may be down or paused.
-async fn first_that_answers(
+async fn connect_to_any(
     addresses: &[String],
     credentials: &Credentials,
     timeout: Duration,

@@ -78,7 +78,7 @@ impl Layout {
 
     /// Excludes the removing replicas, which Metadata still lists. A plan that kept them would permanently raise the
     /// replication factor.
-    fn take_away(&mut self, leaving: BTreeMap<PartitionName, Vec<i32>>) {
+    fn exclude_removing(&mut self, leaving: BTreeMap<PartitionName, Vec<i32>>) {
         for it in &mut self.partitions {
             if let Some(leaving) = leaving.get(&(it.topic.clone(), it.partition)) {
                 it.replicas.retain(|id| !leaving.contains(id));
@@ -148,7 +148,7 @@ impl Client {
             check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
         }
         let mut layout = Layout { adding, ..Layout::of(&metadata) };
-        layout.take_away(leaving);
+        layout.exclude_removing(leaving);
         for it in self.fenced_brokers().await {
             layout.brokers.register(it.broker_id, it.rack.as_deref(), Availability::Fenced);
         }
@@ -210,7 +210,7 @@ impl Client {
                     let arrived = names.extract_if(.., |it| !ongoing.contains_key(it));
                     self.unthrottle(&Vec::from_iter(arrived)).await?;
                 }
-                if let Err(error) = copies.go_on(self, &ongoing).await {
+                if let Err(error) = copies.check_progress(self, &ongoing).await {
                     bail!(
                         "{error:#}; the reassignment is still pending: run the command again to \
                          wait for it, or run `janus topics move --cancel`"
@@ -436,7 +436,7 @@ mod tests {
         };
         // A replica is being reassigned from broker 4 to broker 5.
         let mut layout = Layout { partitions: vec![of(&[1, 2, 5, 4])], ..Layout::default() };
-        layout.take_away(BTreeMap::from([(("orders".into(), 0), vec![4])]));
+        layout.exclude_removing(BTreeMap::from([(("orders".into(), 0), vec![4])]));
         assert_eq!(layout.partitions, [of(&[1, 2, 5])]);
         assert_eq!(layout.leave(4).cloned().collect::<Vec<_>>(), [of(&[1, 2, 5])]);
         assert_eq!(layout.leave(5).next(), None);

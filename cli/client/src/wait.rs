@@ -24,7 +24,7 @@ pub struct Wait {
     since: Instant,
     /// When the wait began or last reported its reason.
     quiet_since: Instant,
-    told: String,
+    reported_reason: String,
 }
 
 impl WaitPolicy {
@@ -45,7 +45,12 @@ impl WaitPolicy {
 
     pub fn wait(&self) -> Wait {
         let now = Instant::now();
-        Wait { wait_policy: self.clone(), since: now, quiet_since: now, told: String::new() }
+        Wait {
+            wait_policy: self.clone(),
+            since: now,
+            quiet_since: now,
+            reported_reason: String::new(),
+        }
     }
 }
 
@@ -69,10 +74,10 @@ impl Wait {
             let seconds = self.wait_policy.limit.as_secs();
             bail!("{reason}; timed out after {seconds} s without progress (--timeout)");
         }
-        if self.quiet_since.elapsed() >= SILENCE && self.told != reason {
+        if self.quiet_since.elapsed() >= SILENCE && self.reported_reason != reason {
             (self.wait_policy.tell)(&format!("waiting: {reason}"));
             self.quiet_since = Instant::now();
-            reason.clone_into(&mut self.told);
+            reason.clone_into(&mut self.reported_reason);
         }
         Ok(())
     }

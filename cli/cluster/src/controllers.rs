@@ -16,7 +16,7 @@ use super::state::{Role, ServerId};
 use super::updates::{Known, Updates};
 
 /// The request timeout for one controller. A paused controller never responds.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(1000);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// How long to wait for the standbys after the active controller has responded.
 const GRACE: Duration = Duration::from_millis(100);
 /// The timeout for fetching a metadata image, which may take many chunks.
@@ -85,9 +85,9 @@ pub async fn describe_quorum(
 ) -> Quorum {
     let mut answers: FuturesUnordered<_> = endpoints
         .iter()
-        .map(|endpoint| ask(endpoint, cluster_id, credentials, ANSWER_TIMEOUT))
+        .map(|endpoint| ask(endpoint, cluster_id, credentials, RESPONSE_TIMEOUT))
         .collect();
-    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
     let mut quorum = Quorum::default();
     loop {
         // Wait for the active controller, because only its own response confirms that it is active.
@@ -143,7 +143,7 @@ pub(super) async fn fetch_image(
 ) -> Option<ClusterImage> {
     let fetch = async {
         let mut client =
-            grpc::client::connect(endpoint, ANSWER_TIMEOUT, credentials.clone()).await.ok()?;
+            grpc::client::connect(endpoint, RESPONSE_TIMEOUT, credentials.clone()).await.ok()?;
         let mut updates = Updates::open(&mut client, cluster_id, Known::default()).await.ok()?;
         updates.next().await.ok()??;
         Some(updates.known().image.clone())

@@ -33,7 +33,7 @@ impl LocalCluster {
     }
 
     /// Starts a proxy from each broker and controller to every other server, and configures them to use it.
-    pub(super) async fn lay_links(&self, state: &ClusterState) -> Result<()> {
+    pub(super) async fn start_proxies(&self, state: &ClusterState) -> Result<()> {
         let Some(network) = self.network() else { return Ok(()) };
         if self.preload.is_some() {
             let ensemble = Vec::from_iter(state.of_role(Role::ZooKeeper));
@@ -100,7 +100,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, render(server, &of_server(server, &state, folder.path()))).unwrap();
         }
-        cluster.lay_links(&state).await.unwrap();
+        cluster.start_proxies(&state).await.unwrap();
         for server in &state.servers {
             let text = fs::read_to_string(server.id.properties(folder.path())).unwrap();
             // Voters have IDs, so the address map redirects them.

@@ -92,12 +92,12 @@ type Links<Peer> = Arc<Mutex<BTreeMap<(Peer, Peer), Arc<Link>>>>;
 #[derive(Debug)]
 pub struct Network<Peer> {
     links: Links<Peer>,
-    doors: Mutex<JoinSet<()>>,
+    proxies: Mutex<JoinSet<()>>,
 }
 
 impl<Peer> Default for Network<Peer> {
     fn default() -> Self {
-        Self { links: Arc::default(), doors: Mutex::default() }
+        Self { links: Arc::default(), proxies: Mutex::default() }
     }
 }
 
@@ -119,10 +119,10 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
         address: SocketAddr,
         retries: ConnectRetries,
     ) -> io::Result<u16> {
-        let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let port = door.local_addr()?.port();
-        let ways = [self.link(from, to), self.link(to, from)];
-        lock(&self.doors).spawn(attend(door, port, address, retries, ways));
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let port = listener.local_addr()?.port();
+        let directions = [self.link(from, to), self.link(to, from)];
+        lock(&self.proxies).spawn(accept_loop(listener, port, address, retries, directions));
         Ok(port)
     }
 
@@ -143,7 +143,7 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
 
     /// Stops all proxies, and forgets all links.
     pub fn reset(&self) {
-        *lock(&self.doors) = JoinSet::new();
+        *lock(&self.proxies) = JoinSet::new();
         lock(&self.links).clear();
     }
 
@@ -166,8 +166,8 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
     /// Whether all links to a peer are partitioned.
     pub fn is_isolated(&self, peer: &Peer) -> bool {
         let links = lock(&self.links);
-        let mut ways = links.iter().filter(|((_, to), _)| to == peer).peekable();
-        ways.peek().is_some() && ways.all(|(_, link)| link.link_faults.borrow().cut)
+        let mut directions = links.iter().filter(|((_, to), _)| to == peer).peekable();
+        directions.peek().is_some() && directions.all(|(_, link)| link.link_faults.borrow().cut)
     }
 
     /// The bytes held back by network partitions so far, in one direction.
@@ -183,31 +183,31 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
 
 /// The proxy's accept loop. While the target server refuses connections, the proxy closes its own listener, so that
 /// peers also get "connection refused" and can tell that the process is down.
-async fn attend(
-    mut door: TcpListener,
+async fn accept_loop(
+    mut listener: TcpListener,
     port: u16,
     address: SocketAddr,
     retries: ConnectRetries,
-    ways: [Arc<Link>; 2],
+    directions: [Arc<Link>; 2],
 ) {
     let mut connections = JoinSet::new();
     let (refused, mut refusals) = mpsc::channel(1);
     loop {
         tokio::select! {
-            accepted = door.accept() => match accepted {
+            accepted = listener.accept() => match accepted {
                 Ok((near, _)) => {
-                    let (ways, refused) = (ways.clone(), refused.clone());
-                    connections.spawn(connect(near, address, retries, ways, refused));
+                    let (directions, refused) = (directions.clone(), refused.clone());
+                    connections.spawn(connect(near, address, retries, directions, refused));
                 }
                 Err(_) => tokio::time::sleep(REFUSED_PAUSE).await,
             },
             Some(near) = refusals.recv() => {
-                drop(door);
+                drop(listener);
                 drop(near);
                 while TcpStream::connect(address).await.is_err() {
                     tokio::time::sleep(REFUSED_PAUSE).await;
                 }
-                door = reopen(port).await;
+                listener = reopen(port).await;
                 while refusals.try_recv().is_ok() {}
             }
             Some(_) = connections.join_next() => {}
@@ -218,13 +218,13 @@ async fn attend(
 /// Binds the port again, with retries, because another socket may hold it briefly.
 async fn reopen(port: u16) -> TcpListener {
     loop {
-        let door = TcpSocket::new_v4().and_then(|socket| {
+        let listener = TcpSocket::new_v4().and_then(|socket| {
             socket.set_reuseaddr(true)?;
             socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
             socket.listen(1024)
         });
-        match door {
-            Ok(door) => return door,
+        match listener {
+            Ok(listener) => return listener,
             Err(_) => tokio::time::sleep(REFUSED_PAUSE).await,
         }
     }
@@ -241,8 +241,8 @@ async fn connect(
     let mut retries_left = retries.count;
     let far = loop {
         // The TCP handshake needs both directions.
-        fair(&there).await;
-        fair(&back).await;
+        wait_until_healed(&there).await;
+        wait_until_healed(&back).await;
         delay_until(Instant::now() + there.latency() + back.latency()).await;
         match TcpStream::connect(address).await {
             Ok(far) => break far,
@@ -271,7 +271,7 @@ async fn delay_until(due: Instant) {
 }
 
 /// Waits until the link is not partitioned.
-async fn fair(link: &Link) {
+async fn wait_until_healed(link: &Link) {
     let mut link_faults = link.link_faults.subscribe();
     // Cannot fail, because the link owns the channel's sender.
     let _ = link_faults.wait_for(|link_faults| !link_faults.cut).await;
@@ -306,7 +306,7 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
             if link.link_faults.borrow().cut {
                 measured_from = None;
                 link.held.fetch_add(length, Ordering::Relaxed);
-                fair(link).await;
+                wait_until_healed(link).await;
             }
             if to.write_all(&chunk).await.is_err() {
                 return;
@@ -315,7 +315,7 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
             link.passed.fetch_add(length, Ordering::Relaxed);
         }
         // A network partition also holds back the FIN.
-        fair(link).await;
+        wait_until_healed(link).await;
         let _ = to.shutdown().await;
     };
     tokio::join!(receive, deliver);

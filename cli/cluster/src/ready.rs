@@ -19,7 +19,7 @@ use client::{Bootstrap, Client, ClientError, Connection};
 /// How long servers may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of one request. A starting server may accept connections before it responds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often to ask the controllers why servers are not ready.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_millis(500);
@@ -257,7 +257,7 @@ impl Probe {
     async fn broker(&self, endpoint: &str, connection: Option<Connection>) -> Answer {
         let connection = match connection {
             Some(connection) => Ok(connection),
-            None => Connection::open(endpoint, &self.client_credentials, ANSWER_TIMEOUT).await,
+            None => Connection::open(endpoint, &self.client_credentials, RESPONSE_TIMEOUT).await,
         };
         let mut connection = match connection {
             Ok(connection) => connection,

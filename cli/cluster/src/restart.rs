@@ -89,7 +89,7 @@ pub async fn wait_until_in_sync(bootstrap: &Bootstrap, wait_policy: &WaitPolicy)
         if behind.is_empty() {
             return Ok(());
         }
-        copies.go_on(&mut client, &behind).await?;
+        copies.check_progress(&mut client, &behind).await?;
         tokio::time::sleep(POLL_INTERVAL * 10).await;
     }
 }

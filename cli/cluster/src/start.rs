@@ -68,7 +68,7 @@ impl LocalCluster {
             None => self.make(options)?,
         };
         started.notes.extend(Environment::of(&state).notes);
-        self.lay_links(&state).await?;
+        self.start_proxies(&state).await?;
         // Start in dependency order (ZooKeeper, controllers, brokers), without waiting for readiness in between.
         state.servers.sort_by_key(|server| server.id);
         let needed: Vec<ServerId> = state.needed().map(|server| server.id).collect();

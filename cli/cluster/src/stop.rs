@@ -16,7 +16,7 @@ use super::{LocalCluster, remove_folder, zookeeper};
 /// How long a graceful shutdown may take before the server is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The shutdown timeout without a controller majority, when leadership cannot be moved.
-const LONELY_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+const NO_QUORUM_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a killed process may take to exit, which includes freeing its memory.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -175,7 +175,7 @@ fn shutdown_timeout(state: &ClusterState) -> Duration {
     let controllers: Vec<bool> =
         state.of_role(Role::Controller).map(|server| server.is_alive()).collect();
     let alive = controllers.iter().filter(|alive| **alive).count();
-    if alive * 2 > controllers.len() { SHUTDOWN_TIMEOUT } else { LONELY_SHUTDOWN_TIMEOUT }
+    if alive * 2 > controllers.len() { SHUTDOWN_TIMEOUT } else { NO_QUORUM_SHUTDOWN_TIMEOUT }
 }
 
 /// Sends SIGKILL and waits for the process to exit.

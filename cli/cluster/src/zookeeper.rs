@@ -31,11 +31,11 @@ const INSTALLATION: &str = "installation";
 /// The minimum session timeout is two ticks, so failures can be detected after a second.
 const TICK_MS: u32 = 500;
 /// The request timeout. A paused server never responds.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The role that a ZooKeeper server reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum EnsembleRole {
     Leader,
     Follower,
 }
@@ -138,16 +138,17 @@ pub(super) async fn leader(state: &ClusterState) -> Result<ServerId> {
     let running = state.of_role(Role::ZooKeeper).filter(|server| server.is_alive());
     let parts = running.map(|server| async move { (server.id, part(&server.endpoint()).await) });
     let parts = futures::future::join_all(parts).await;
-    let leader = parts.into_iter().find(|(_, part)| *part == Some(Part::Leader));
+    let leader = parts.into_iter().find(|(_, part)| *part == Some(EnsembleRole::Leader));
     let leader =
         leader.context("the ZooKeeper ensemble has no leader; run `janus status` for details")?;
     Ok(leader.0)
 }
 
 /// A server's role in the ensemble. `None` if it is not in a quorum or does not respond.
-pub(super) async fn part(endpoint: &str) -> Option<Part> {
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, four_letters(endpoint, "srvr")).await.ok()?;
-    parse_part(&answer.ok()?)
+pub(super) async fn part(endpoint: &str) -> Option<EnsembleRole> {
+    let answer =
+        tokio::time::timeout(RESPONSE_TIMEOUT, four_letters(endpoint, "srvr")).await.ok()?;
+    parse_role(&answer.ok()?)
 }
 
 pub(super) async fn four_letters(endpoint: &str, word: &str) -> std::io::Result<String> {
@@ -158,10 +159,10 @@ pub(super) async fn four_letters(endpoint: &str, word: &str) -> std::io::Result<
     Ok(answer)
 }
 
-pub(super) fn parse_part(answer: &str) -> Option<Part> {
+pub(super) fn parse_role(answer: &str) -> Option<EnsembleRole> {
     match answer.lines().find_map(|line| line.strip_prefix("Mode: "))? {
-        "leader" | "standalone" => Some(Part::Leader),
-        "follower" | "observer" => Some(Part::Follower),
+        "leader" | "standalone" => Some(EnsembleRole::Leader),
+        "follower" | "observer" => Some(EnsembleRole::Follower),
         _ => None,
     }
 }
@@ -191,8 +192,11 @@ mod tests {
 
     #[test]
     fn a_server_tells_its_part_once_it_has_one() {
-        assert_eq!(parse_part("Zookeeper version: 3.8\nMode: leader\n"), Some(Part::Leader));
-        assert_eq!(parse_part("Mode: follower\nNode count: 5\n"), Some(Part::Follower));
-        assert_eq!(parse_part("This ZooKeeper instance is not currently serving requests"), None);
+        assert_eq!(
+            parse_role("Zookeeper version: 3.8\nMode: leader\n"),
+            Some(EnsembleRole::Leader)
+        );
+        assert_eq!(parse_role("Mode: follower\nNode count: 5\n"), Some(EnsembleRole::Follower));
+        assert_eq!(parse_role("This ZooKeeper instance is not currently serving requests"), None);
     }
 }

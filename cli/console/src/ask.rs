@@ -22,7 +22,7 @@ use crate::view::{GroupRow, Series};
 use crate::watch::Ends;
 
 /// The timeout of one broker request.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A query from the web page.
 #[derive(Clone, Debug, Deserialize)]
@@ -173,7 +173,7 @@ impl Observer {
         let key: Arc<str> = name.into();
         let topic =
             layout.topics.get(&key).with_context(|| format!("topic '{name}' does not exist"))?;
-        let mut links = Links::new(&self.bootstrap.credentials, ANSWER_TIMEOUT);
+        let mut links = Links::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
         links.follow(&layout);
         let partitions = topic.partitions.iter();
         let led = partitions.filter_map(|it| Some((it.leader?, (key.clone(), it.index))));

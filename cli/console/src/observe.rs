@@ -29,18 +29,18 @@ use crate::view::View;
 use crate::watch::{Committed, Ends, Observation, Switching, Watch};
 
 /// The request timeout. A paused broker never responds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The backoff between polls, as a multiple of the last response time. Up to `REST_MAX`, this limits each poller to
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The backoff between polls, as a multiple of the last response time. Up to `POLL_BACKOFF_MAX`, this limits each poller to
 /// half a percent of one broker core.
-const REST: u32 = 200;
-const REST_MAX: Duration = Duration::from_secs(10);
+const BACKOFF_FACTOR: u32 = 200;
+const POLL_BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// The minimum interval between views. Without events, one is published every second.
 const FRAME: Duration = Duration::from_millis(50);
 const SECOND: Duration = Duration::from_secs(1);
 /// The polling interval during a failover.
-const CLOSE_LOOK: Duration = Duration::from_millis(20);
+const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between connection attempts to a broker that is down.
-const KNOCK_INTERVAL: Duration = Duration::from_millis(200);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(2);
 /// A secured listener reports a connection that is silent for `janus.handshake.timeout.ms` as a failed login.
 const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
@@ -50,7 +50,7 @@ const EVENTS_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of groups monitored per coordinator.
 const GROUPS_MAX: usize = 500;
 /// A health check reads all metadata, so the pause between two checks grows with it: 10 s at 100,000 partitions.
-const HEALTH_REST_PER_PARTITION: Duration = Duration::from_micros(100);
+const HEALTH_BACKOFF_PER_PARTITION: Duration = Duration::from_micros(100);
 
 /// Watches one cluster.
 #[derive(Debug)]
@@ -60,9 +60,9 @@ pub struct Observer {
     pub(crate) local: Option<LocalCluster>,
     watch: Mutex<Watch>,
     /// Triggers the immediate publication of a view.
-    news: Notify,
+    view_outdated: Notify,
     /// Triggers a metadata refresh when a broker goes down.
-    alarm: Notify,
+    broker_down: Notify,
     probe: tokio::sync::Mutex<Probe>,
     /// The brokers or partitions have changed, so the health may have too.
     changed: Notify,
@@ -90,8 +90,8 @@ impl Observer {
             bootstrap,
             local,
             watch: Mutex::new(known),
-            news: Notify::new(),
-            alarm: Notify::new(),
+            view_outdated: Notify::new(),
+            broker_down: Notify::new(),
             probe: probe.into(),
             changed: Notify::new(),
             shop: Mutex::default(),
@@ -115,10 +115,10 @@ impl Observer {
         tokio::join!(
             self.describe(),
             self.read_events(),
-            self.feel(),
+            self.probe_brokers(),
             self.measure(),
-            self.weigh(),
-            self.visit_groups(),
+            self.poll_log_dirs(),
+            self.poll_groups(),
             self.check_health(),
             self.publish(),
         );
@@ -129,22 +129,22 @@ impl Observer {
         self.watch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn hear(&self, news: Observation) {
-        if matches!(news, Observation::Gone(_)) {
-            self.alarm.notify_one();
+    fn apply(&self, observation: Observation) {
+        if matches!(observation, Observation::Gone(_)) {
+            self.broker_down.notify_one();
         }
         let is_about_brokers = matches!(
-            news,
+            observation,
             Observation::Layout(_)
                 | Observation::Silence(_)
                 | Observation::Gone(_)
                 | Observation::Reached(_)
         );
-        if self.known().hear(now_ms(), news) {
+        if self.known().apply(now_ms(), observation) {
             if is_about_brokers {
                 self.changed.notify_one();
             }
-            self.news.notify_one();
+            self.view_outdated.notify_one();
         }
     }
 
@@ -159,13 +159,13 @@ impl Observer {
             }
             self.views.send_replace(Arc::new(view));
             tokio::time::sleep(FRAME).await;
-            let _ = tokio::time::timeout(SECOND - FRAME, self.news.notified()).await;
+            let _ = tokio::time::timeout(SECOND - FRAME, self.view_outdated.notified()).await;
         }
     }
 
     /// Polls Metadata for brokers, topics and leaders.
     async fn describe(&self) {
-        let mut links = AnyLink::new(&self.bootstrap, ANSWER_TIMEOUT);
+        let mut links = AnyLink::new(&self.bootstrap, RESPONSE_TIMEOUT);
         let everything = MetadataRequest {
             topics: None,
             allow_auto_topic_creation: false,
@@ -178,22 +178,22 @@ impl Observer {
                     let layout = Layout::of(&response);
                     links.follow(&layout);
                     links.avoid_stale_broker(&response);
-                    self.hear(Observation::Layout(layout));
+                    self.apply(Observation::Layout(layout));
                 }
-                Err(error) => self.hear(Observation::Silence(error.to_string())),
+                Err(error) => self.apply(Observation::Silence(error.to_string())),
             }
             let took = asked.elapsed();
-            let rest = match self.known().is_urgent(now_ms()) {
-                true => (took * 2).clamp(CLOSE_LOOK, SECOND),
-                false => rest(took, Duration::from_millis(200)),
+            let poll_backoff = match self.known().is_urgent(now_ms()) {
+                true => (took * 2).clamp(FAILOVER_POLL_INTERVAL, SECOND),
+                false => poll_backoff(took, Duration::from_millis(200)),
             };
-            let _ = tokio::time::timeout(rest, self.alarm.notified()).await;
+            let _ = tokio::time::timeout(poll_backoff, self.broker_down.notified()).await;
         }
     }
 
     /// Polls the active controller's flight recorder.
     async fn read_events(&self) {
-        let mut links = AnyLink::new(&self.bootstrap, ANSWER_TIMEOUT);
+        let mut links = AnyLink::new(&self.bootstrap, RESPONSE_TIMEOUT);
         let mut pause = EVENTS_INTERVAL;
         loop {
             links.follow(&self.known().layout);
@@ -211,7 +211,7 @@ impl Observer {
             match response
                 .and_then(|it| Some((it.controller_id, serde_json::from_slice(&it.page).ok()?)))
             {
-                Some((controller, page)) => self.hear(Observation::Events(controller, page)),
+                Some((controller, page)) => self.apply(Observation::Events(controller, page)),
                 // Try another broker, because this one may be partitioned from the controllers.
                 None => links.rotate(),
             }
@@ -220,14 +220,14 @@ impl Observer {
     }
 
     /// Keeps an idle connection to each broker, which closes as soon as the broker's process exits.
-    async fn feel(self: &Arc<Self>) {
+    async fn probe_brokers(self: &Arc<Self>) {
         let mut tasks = JoinSet::new();
         let mut felt: BTreeMap<i32, (String, AbortHandle)> = BTreeMap::new();
         loop {
             let layout = self.known().layout.clone();
             for (id, broker) in &layout.brokers {
                 if felt.get(id).is_none_or(|(address, _)| *address != broker.address) {
-                    let task = tasks.spawn(feel_one(self.clone(), *id, broker.address.clone()));
+                    let task = tasks.spawn(probe_broker(self.clone(), *id, broker.address.clone()));
                     if let Some((_, old)) = felt.insert(*id, (broker.address.clone(), task)) {
                         old.abort();
                     }
@@ -242,13 +242,13 @@ impl Observer {
                 }
             });
             while tasks.try_join_next().is_some() {}
-            tokio::time::sleep(KNOCK_INTERVAL).await;
+            tokio::time::sleep(RECONNECT_INTERVAL).await;
         }
     }
 
     /// Polls the end offsets, from which produce rates are computed.
     async fn measure(&self) {
-        let mut links = Links::new(&self.bootstrap.credentials, ANSWER_TIMEOUT);
+        let mut links = Links::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
             let layout = self.known().layout.clone();
@@ -258,9 +258,9 @@ impl Observer {
                     .partitions()
                     .filter_map(|(topic, it)| Some((it.leader?, (topic.clone(), it.index))));
                 let ends = ends(&mut links, all, LATEST).await;
-                self.hear(Observation::Ends(ends));
+                self.apply(Observation::Ends(ends));
             }
-            let next = asked + rest(asked.elapsed(), SECOND);
+            let next = asked + poll_backoff(asked.elapsed(), SECOND);
             while let Some(left) = next.checked_duration_since(Instant::now()) {
                 let urgent = self.known().urgent(now_ms());
                 if urgent.is_empty() {
@@ -272,15 +272,15 @@ impl Observer {
                 let leader =
                     |place: TopicPartition| Some((layout.partition(&place)?.leader?, place));
                 let ends = ends(&mut links, urgent.into_iter().filter_map(leader), LATEST).await;
-                self.hear(Observation::SomeEnds(ends));
-                tokio::time::sleep(CLOSE_LOOK).await;
+                self.apply(Observation::SomeEnds(ends));
+                tokio::time::sleep(FAILOVER_POLL_INTERVAL).await;
             }
         }
     }
 
     /// Polls replica sizes with DescribeLogDirs.
-    async fn weigh(&self) {
-        let mut links = Links::new(&self.bootstrap.credentials, ANSWER_TIMEOUT);
+    async fn poll_log_dirs(&self) {
+        let mut links = Links::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
             links.follow(&self.known().layout.clone());
@@ -291,16 +291,16 @@ impl Observer {
                 Some((*id, disks))
             });
             for (id, disks) in join_all(all).await.into_iter().flatten() {
-                self.hear(Observation::Disks(id, disks));
+                self.apply(Observation::Disks(id, disks));
             }
-            tokio::time::sleep(rest(asked.elapsed(), 2 * SECOND)).await;
+            tokio::time::sleep(poll_backoff(asked.elapsed(), 2 * SECOND)).await;
         }
     }
 
     /// Polls consumer groups and their committed offsets.
-    async fn visit_groups(&self) {
+    async fn poll_groups(&self) {
         let mut markers = Markers::default();
-        let mut links = Links::new(&self.bootstrap.credentials, ANSWER_TIMEOUT);
+        let mut links = Links::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
             let layout = self.known().layout.clone();
@@ -311,10 +311,10 @@ impl Observer {
             if !found.is_empty() && found.iter().all(Result::is_ok) {
                 let mut groups = found.into_iter().flatten().flatten().collect();
                 let unknown = markers.skip(&mut groups, &self.known());
-                self.hear(Observation::Groups(groups));
+                self.apply(Observation::Groups(groups));
                 markers.count(&mut links, unknown).await;
             }
-            tokio::time::sleep(rest(asked.elapsed(), SECOND)).await;
+            tokio::time::sleep(poll_backoff(asked.elapsed(), SECOND)).await;
         }
     }
 
@@ -324,12 +324,13 @@ impl Observer {
         loop {
             let status = probe.status().await.map(Arc::new).map_err(|error| format!("{error:#}"));
             let partitions = status.as_ref().ok().and_then(|it| it.partitions).unwrap_or(0);
-            self.hear(Observation::Status(status));
-            let rest =
-                HEALTH_REST_PER_PARTITION.saturating_mul(partitions.try_into().unwrap_or(u32::MAX));
-            let rest = rest.clamp(SECOND, REST_MAX);
-            tokio::time::sleep(rest / 5).await;
-            let _ = tokio::time::timeout(rest - rest / 5, self.changed.notified()).await;
+            self.apply(Observation::Status(status));
+            let poll_backoff = HEALTH_BACKOFF_PER_PARTITION
+                .saturating_mul(partitions.try_into().unwrap_or(u32::MAX));
+            let poll_backoff = poll_backoff.clamp(SECOND, POLL_BACKOFF_MAX);
+            tokio::time::sleep(poll_backoff / 5).await;
+            let _ = tokio::time::timeout(poll_backoff - poll_backoff / 5, self.changed.notified())
+                .await;
         }
     }
 }
@@ -339,17 +340,17 @@ pub(crate) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
-fn rest(took: Duration, least: Duration) -> Duration {
-    (took * REST).clamp(least, REST_MAX.max(least))
+fn poll_backoff(took: Duration, least: Duration) -> Duration {
+    (took * BACKOFF_FACTOR).clamp(least, POLL_BACKOFF_MAX.max(least))
 }
 
-async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
+async fn probe_broker(observer: Arc<Observer>, id: i32, address: String) {
     let mut backoff = RECONNECT_BACKOFF_MIN;
     loop {
         let opened = Instant::now();
-        match tokio::time::timeout(ANSWER_TIMEOUT, TcpStream::connect(&address)).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, TcpStream::connect(&address)).await {
             Ok(Ok(mut stream)) => {
-                observer.hear(Observation::Reached(id));
+                observer.apply(Observation::Reached(id));
                 // The read returns only when the broker closes the connection.
                 tokio::select! {
                     _ = stream.read_u8() => {}
@@ -357,16 +358,16 @@ async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
                 }
                 // A dying broker may accept one more connection. Start with a short backoff, so
                 // that its failure is reported before the leader changes.
-                if opened.elapsed() < KNOCK_INTERVAL {
+                if opened.elapsed() < RECONNECT_INTERVAL {
                     tokio::time::sleep(backoff).await;
-                    backoff = KNOCK_INTERVAL.min(backoff * 2);
+                    backoff = RECONNECT_INTERVAL.min(backoff * 2);
                 } else {
                     backoff = RECONNECT_BACKOFF_MIN;
                 }
             }
             Ok(Err(_)) => {
-                observer.hear(Observation::Gone(id));
-                tokio::time::sleep(KNOCK_INTERVAL).await;
+                observer.apply(Observation::Gone(id));
+                tokio::time::sleep(RECONNECT_INTERVAL).await;
             }
             // A timeout is inconclusive: the host may be unreachable, or its accept queue full.
             Err(_) => {}

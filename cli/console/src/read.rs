@@ -24,7 +24,7 @@ use crate::links::Links;
 use crate::observe::{Observer, visible_ends};
 
 /// The request timeout. A Fetch response may be megabytes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Offsets per partition in one round of a search: few enough to cancel promptly, enough for throughput.
 const SEARCH_WINDOW: i64 = 50_000;
 const SHOWN_MAX: usize = 1_000;
@@ -90,7 +90,7 @@ fn everywhere() -> Vec<Part> {
 /// A message streamed to the page during a read.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Told {
+pub(crate) enum ReadMessage {
     /// In the order in which they are shown.
     Records(Vec<Shown>),
     /// The number of records read so far, and the total.
@@ -206,7 +206,7 @@ struct Range {
 }
 
 /// Reads until the range ends, the limit is reached, or the receiver is dropped.
-pub(crate) async fn read(observer: &Observer, wanted: &Wanted, told: &Sender<Told>) {
+pub(crate) async fn read(observer: &Observer, wanted: &Wanted, told: &Sender<ReadMessage>) {
     let mut reader = Reader::new(observer, wanted);
     let end = match wanted.start {
         Start::Follow => reader.follow(told).await,
@@ -214,7 +214,7 @@ pub(crate) async fn read(observer: &Observer, wanted: &Wanted, told: &Sender<Tol
     };
     if let Err(error) = end {
         // The browser may have disconnected.
-        let _ = told.send(Told::Failed(format!("{error:#}"))).await;
+        let _ = told.send(ReadMessage::Failed(format!("{error:#}"))).await;
     }
 }
 
@@ -282,7 +282,7 @@ impl<'a> Reader<'a> {
             observer,
             wanted,
             needle: Needle::new(&wanted.find, &wanted.look_in),
-            links: Links::new(&observer.bootstrap.credentials, ANSWER_TIMEOUT),
+            links: Links::new(&observer.bootstrap.credentials, RESPONSE_TIMEOUT),
             value_bytes_max: VALUE_BYTES_MAX,
         }
     }
@@ -365,7 +365,7 @@ impl<'a> Reader<'a> {
         Ok(end.into_iter().map(range).collect())
     }
 
-    async fn browse(&mut self, told: &Sender<Told>) -> Result<()> {
+    async fn browse(&mut self, told: &Sender<ReadMessage>) -> Result<()> {
         let mut left = self.ranges().await?;
         let backwards = self.wanted.start == Start::Newest;
         let limit = self.wanted.limit.clamp(1, SHOWN_MAX);
@@ -405,7 +405,7 @@ impl<'a> Reader<'a> {
                 }
             }
             shown += found.len();
-            let news = [Told::Records(found), Told::Progress { read, of }];
+            let news = [ReadMessage::Records(found), ReadMessage::Progress { read, of }];
             for it in news {
                 if told.send(it).await.is_err() {
                     return Ok(());
@@ -415,11 +415,11 @@ impl<'a> Reader<'a> {
         let unread = left.iter().any(|(_, it)| it.from < it.to);
         let position = |(id, it): (&i32, &Range)| (*id, if backwards { it.to } else { it.from });
         let positions = if unread { left.iter().map(position).collect() } else { BTreeMap::new() };
-        let _ = told.send(Told::End { positions }).await;
+        let _ = told.send(ReadMessage::End { positions }).await;
         Ok(())
     }
 
-    async fn follow(&mut self, told: &Sender<Told>) -> Result<()> {
+    async fn follow(&mut self, told: &Sender<ReadMessage>) -> Result<()> {
         let mut positions = self.offsets(LATEST).await?;
         loop {
             tokio::time::sleep(FOLLOW_INTERVAL).await;
@@ -437,7 +437,8 @@ impl<'a> Reader<'a> {
             found.sort_by_key(|it| std::cmp::Reverse((it.at_ms, it.partition, it.offset)));
             let surplus = found.split_off(found.len().min(FOLLOWED_MAX as usize)).len() as i64;
             // Send even without new records, to detect a disconnected browser.
-            let news = [Told::PassedOver(passed_over + surplus), Told::Records(found)];
+            let news =
+                [ReadMessage::PassedOver(passed_over + surplus), ReadMessage::Records(found)];
             for it in news {
                 if told.send(it).await.is_err() {
                     return Ok(());

@@ -44,7 +44,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The timeout of one query from the page.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A small buffer, so that a slow browser applies backpressure to the reader.
 const LINES_MAX: usize = 4;
 const COOKIE_NAME: &str = "janus-console";
@@ -295,7 +295,8 @@ async fn live(State(site): State<Arc<Site>>) -> Response {
 async fn ask(State(site): State<Arc<Site>>, body: Bytes) -> Response {
     match serde_json::from_slice(&body) {
         Ok(question) => {
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, site.observer.answer(question)).await;
+            let answer =
+                tokio::time::timeout(RESPONSE_TIMEOUT, site.observer.answer(question)).await;
             answer_with(
                 answer.unwrap_or_else(|_| Err(anyhow!("the request to the cluster timed out"))),
             )

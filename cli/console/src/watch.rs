@@ -145,9 +145,9 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Applies an observation. Returns true if a new view should be published immediately.
-    pub(crate) fn hear(&mut self, now_ms: u64, news: Observation) -> bool {
+    pub(crate) fn apply(&mut self, now_ms: u64, news: Observation) -> bool {
         match news {
-            Observation::Layout(layout) => self.hear_layout(now_ms, layout),
+            Observation::Layout(layout) => self.apply_layout(now_ms, layout),
             Observation::Silence(reason) => {
                 let is_new = self.silence.is_none();
                 self.silence.get_or_insert((now_ms, reason));
@@ -167,14 +167,14 @@ impl Watch {
             }
             Observation::SomeEnds(ends) => self.look_for_writes(now_ms, &ends),
             Observation::Disks(broker, disks) => {
-                self.hear_disks(now_ms, broker, disks);
+                self.apply_disks(now_ms, broker, disks);
                 false
             }
             Observation::Groups(groups) => {
-                self.hear_groups(now_ms, groups);
+                self.apply_groups(now_ms, groups);
                 false
             }
-            Observation::Status(status) => self.hear_status(now_ms, status),
+            Observation::Status(status) => self.apply_status(now_ms, status),
             Observation::Events(controller, page) => {
                 let lines = self.recorded.read(now_ms, controller, page);
                 let is_new = !lines.is_empty();
@@ -250,7 +250,7 @@ impl Watch {
         leads.chain(led.map(|(place, _)| place.clone())).collect()
     }
 
-    fn hear_layout(&mut self, now_ms: u64, layout: Layout) -> bool {
+    fn apply_layout(&mut self, now_ms: u64, layout: Layout) -> bool {
         let was_silent = self.silence.take();
         if let Some((since_ms, _)) = &was_silent {
             let silent = client::words::duration(now_ms.saturating_sub(*since_ms));
@@ -409,7 +409,7 @@ impl Watch {
         }
     }
 
-    fn hear_disks(&mut self, now_ms: u64, broker: i32, disks: Disks) {
+    fn apply_disks(&mut self, now_ms: u64, broker: i32, disks: Disks) {
         let growth = self.stored.get(&broker).map(|before| {
             // This is net growth: deleted segments offset appended bytes.
             let grown = disks.size().saturating_sub(before.disks.size());
@@ -419,7 +419,7 @@ impl Watch {
         self.stored.insert(broker, stored);
     }
 
-    fn hear_groups(&mut self, now_ms: u64, groups: BTreeMap<String, Committed>) {
+    fn apply_groups(&mut self, now_ms: u64, groups: BTreeMap<String, Committed>) {
         let is_first = self.groups.is_empty();
         self.groups.retain(|name, _| groups.contains_key(name));
         let nothing = Flow::default();
@@ -443,7 +443,7 @@ impl Watch {
         news.into_iter().for_each(|text| self.tell(now_ms, false, text));
     }
 
-    fn hear_status(&mut self, now_ms: u64, result: Result<Arc<Status>, String>) -> bool {
+    fn apply_status(&mut self, now_ms: u64, result: Result<Arc<Status>, String>) -> bool {
         let before = std::mem::replace(&mut self.status, result.as_ref().ok().cloned());
         self.status_error = result.err();
         let Some(status) = self.status.clone() else { return true };
@@ -454,11 +454,11 @@ impl Watch {
             epoch: status.quorum.map(|it| it.epoch as i64),
             is_told: status.quorum.is_some() || status.health == Health::Failing,
         };
-        self.hear_coordination(now_ms, coordination)
+        self.apply_coordination(now_ms, coordination)
             || before.is_none_or(|it| it.reasons != status.reasons)
     }
 
-    fn hear_coordination(&mut self, now_ms: u64, new: ControllerState) -> bool {
+    fn apply_coordination(&mut self, now_ms: u64, new: ControllerState) -> bool {
         if self.coordination == new {
             return false;
         }
@@ -511,9 +511,9 @@ mod tests {
     fn what_a_lost_broker_led_is_known_also_when_others_lead_it_already() {
         let mut watch = Watch::default();
         for (now_ms, news) in [(0, layout(1)), (1000, layout(2)), (1200, Observation::Gone(1))] {
-            watch.hear(now_ms, news);
+            watch.apply(now_ms, news);
         }
-        watch.hear(1400, layout(2));
+        watch.apply(1400, layout(2));
         assert_eq!(watch.outages[&1].sentence(), "Its partition has a new leader.");
     }
 }

@@ -35,7 +35,7 @@ async fn main() -> anyhow::Result<()> {
                 std::future::pending::<()>().await;
             }
         }),
-        onlooker: None,
+        on_snapshot: None,
     };
     let mut screen = Screen::new(std::io::stderr(), None);
     let report = run(options, faults, |moment| screen.show(moment)).await?;

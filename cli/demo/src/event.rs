@@ -62,9 +62,7 @@ pub struct Event {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Action {
     /// Looked at a product.
-    Click {
-        product: String,
-    },
+    Click { product: String },
     /// Put a product into the cart.
     CartAddition {
         /// The product and its quantity.

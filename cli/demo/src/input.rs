@@ -68,10 +68,7 @@ pub enum InputError {
     },
     /// There is nothing in the file to replay.
     #[error("{path} has no purchases: {why}")]
-    Empty {
-        path: PathBuf,
-        why: String,
-    },
+    Empty { path: PathBuf, why: String },
 }
 
 /// Format options from the user. Anything unspecified is detected.

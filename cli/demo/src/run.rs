@@ -71,7 +71,7 @@ pub struct Options {
     /// Ends the run early when it completes. Verification still runs.
     pub cancelled: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// An optional callback that receives a snapshot of the shop every second.
-    pub onlooker: Option<Box<dyn Fn(Picture) + Send>>,
+    pub on_snapshot: Option<Box<dyn Fn(Picture) + Send>>,
 }
 
 /// Runs the workload and the faults, verifies the logs, and returns the report.
@@ -101,7 +101,7 @@ pub async fn run(
     });
     let mut groups = Groups::start(&shop.group_setting(), shop.times, &shop.readback)?;
     groups.wait_until_joined(&shop.partitions).await;
-    let day = shop.business(options, source, rate, faults, &groups, &mut progress).await?;
+    let day = shop.run_workload(options, source, rate, faults, &groups, &mut progress).await?;
     progress(&Moment::CatchingUp);
     let reports = groups.finish(&shop.stop_groups, &shop.ledger).await?;
     progress(&Moment::Verifying);
@@ -217,7 +217,7 @@ impl Shop {
     }
 
     /// The produce phase: publishes events and runs the faults, until the last acknowledgement.
-    async fn business(
+    async fn run_workload(
         &self,
         options: Options,
         source: Source,
@@ -286,8 +286,8 @@ impl Shop {
                 },
                 _ = seconds.tick() => {
                     progress(&live.second(self, groups, opened_us));
-                    if let Some(onlooker) = &options.onlooker {
-                        onlooker(self.picture(groups, opened_us));
+                    if let Some(on_snapshot) = &options.on_snapshot {
+                        on_snapshot(self.picture(groups, opened_us));
                     }
                 }
             }

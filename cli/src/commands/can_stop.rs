@@ -10,7 +10,7 @@ use serde_json::json;
 use super::status::{POLL_INTERVAL, ProbeOptions};
 use crate::arguments::Common;
 use crate::output::Format;
-use crate::{Told, Unknown};
+use crate::{AlreadyReported, Unknown};
 
 /// Check that stopping a server keeps every partition at its minimum ISR, and keeps the quorum
 ///
@@ -64,7 +64,7 @@ impl CanStop {
         }
         match require_safe(server, &check) {
             Err(_) if output.format == Format::Json && !check.blockers.is_empty() => {
-                Err(Told.into())
+                Err(AlreadyReported.into())
             }
             result => result,
         }

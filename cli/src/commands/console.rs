@@ -71,8 +71,8 @@ impl Console {
 }
 
 /// The console of `janus up --console`, which always allows changes.
-pub(crate) async fn show_beside(cluster: &LocalCluster, output: &Output) -> Result<()> {
-    let address = bind_beside(cluster.client_credentials()).await?;
+pub(crate) async fn serve_local(cluster: &LocalCluster, output: &Output) -> Result<()> {
+    let address = bind_default_port(cluster.client_credentials()).await?;
     announce(&address, output)?;
     output.note(
         "anyone who can open this console can modify the cluster and kill servers; `janus console` \
@@ -87,7 +87,7 @@ pub(crate) async fn show_beside(cluster: &LocalCluster, output: &Output) -> Resu
 }
 
 /// Binds the default port, or any free port if that is taken.
-pub(crate) async fn bind_beside(credentials: &client::Credentials) -> Result<Address> {
+pub(crate) async fn bind_default_port(credentials: &client::Credentials) -> Result<Address> {
     match Address::bind(HERE, PORT_DEFAULT, credentials).await {
         Ok(address) => Ok(address),
         Err(_) => Address::bind(HERE, 0, credentials).await,
@@ -143,7 +143,7 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
     let mut views = observer.views();
     let is_live = io::stdout().is_terminal() && output.format == Format::Table;
     if !is_live {
-        let view = views.wait_for(|view| is_telling(view)).await?.clone();
+        let view = views.wait_for(|view| is_ready_to_print(view)).await?.clone();
         let (columns, rows) = SCREEN_DEFAULT;
         let screen = Screen { columns, rows, color: false };
         match output.format {
@@ -168,7 +168,7 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
 
 /// Whether the view is complete enough to print. It needs the health verdict, and also rates unless the cluster is
 /// failing or a broker hangs.
-fn is_telling(view: &View) -> bool {
+fn is_ready_to_print(view: &View) -> bool {
     let is_known = |status: &cluster::Status| {
         let hangs = status.brokers.iter().any(|it| it.contact == cluster::Contact::Silent);
         let has_layout = view.cluster_id.is_some() || status.topics.is_none();

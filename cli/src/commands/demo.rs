@@ -96,7 +96,7 @@ impl Demo {
             drop(common.client().await?);
             output.note("fault injection is disabled because the demo did not create this cluster");
             let mut options = self.options(bootstrap, plan, OTHER_SESSION_TIMEOUT_MS, interrupts);
-            options.onlooker = page.as_ref().map(Page::onlooker);
+            options.on_snapshot = page.as_ref().map(Page::on_snapshot);
             let report = open_shop(options, Vec::new(), &output).await?;
             return judge(&report, &output);
         }
@@ -126,10 +126,10 @@ impl Demo {
             let page = address.map(|it| Page::open(it, &bootstrap, Some(&cluster)));
             let faults = faults(&cluster, self.seconds_or_default(), &output)?;
             let mut options = self.options(bootstrap, plan, LOCAL_SESSION_TIMEOUT_MS, interrupts);
-            options.onlooker = page.as_ref().map(Page::onlooker);
+            options.on_snapshot = page.as_ref().map(Page::on_snapshot);
             let report = tokio::select! {
                 report = open_shop(options, faults, &output) => report?,
-                () = insist(&output)? => return Err(anyhow!("interrupted")),
+                () = second_interrupt(&output)? => return Err(anyhow!("interrupted")),
             };
             match page {
                 Some(page) if is_shown(&output) && report.verdict == Verdict::Pass => {
@@ -171,7 +171,7 @@ impl Demo {
         let mut options =
             self.options(bootstrap, None, LOCAL_SESSION_TIMEOUT_MS, Interrupts::new()?);
         options.seconds = None;
-        options.onlooker = Some(page.onlooker());
+        options.on_snapshot = Some(page.on_snapshot());
         tokio::select! {
             report = demo::run(options, Vec::new(), |_| {}) => report,
             () = start_again(cluster) => Ok(report),
@@ -198,13 +198,13 @@ impl Demo {
             rate: self.rate,
             session_timeout_ms,
             cancelled: Box::pin(async move { interrupts.next().await }),
-            onlooker: None,
+            on_snapshot: None,
         }
     }
 }
 
 /// Resolves at the second Ctrl-C. The first one stops the workload and starts the verification.
-fn insist(output: &Output) -> Result<impl Future<Output = ()>> {
+fn second_interrupt(output: &Output) -> Result<impl Future<Output = ()>> {
     let mut interrupts = Interrupts::new()?;
     Ok(async move {
         interrupts.next().await;

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::voters::{Controllers, submit};
 use crate::Usage;
 use crate::arguments::Common;
-use crate::output::{Format, Table, confirm, is_person_there};
+use crate::output::{Format, Table, can_prompt, confirm};
 
 /// Show feature levels and the build of each server, or finalize an upgrade
 #[derive(Debug, Args)]
@@ -76,7 +76,7 @@ impl FeaturesCommand {
         if let Some(Action::Finalize { dry_run, yes }) = self.action {
             check_builds(&features)?;
             let is_irreversible = !dry_run && level_of(&features.finalized, JANUS_VERSION) < LATEST;
-            if is_irreversible && !yes && is_person_there() {
+            if is_irreversible && !yes && can_prompt() {
                 confirm("Finalize the upgrade? Servers cannot be rolled back afterwards.")?;
             }
             return finalize(common, controllers.as_ref(), &features, dry_run).await;

@@ -14,7 +14,7 @@ use super::metadata::read_export;
 use super::voters::{Controllers, parse_voter};
 use crate::arguments::Common;
 use crate::output::{Output, confirm, print_stderr};
-use crate::{Told, Usage};
+use crate::{AlreadyReported, Usage};
 
 /// Partitions named in one line. The JSON report has all.
 const NAMED_MAX: usize = 10;
@@ -79,7 +79,7 @@ pub(super) async fn recover(common: &Common, flags: RecoverOptions) -> Result<()
             "when controller {id} is running again, run `janus quorum add {id}@{endpoint}`"
         ));
     }
-    if report.result == "recovered" { Ok(()) } else { Err(Told.into()) }
+    if report.result == "recovered" { Ok(()) } else { Err(AlreadyReported.into()) }
 }
 
 async fn find(common: &Common, flags: &RecoverOptions, export: Option<&Export>) -> Result<Cluster> {

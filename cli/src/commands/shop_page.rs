@@ -11,7 +11,7 @@ use console::{Address, Observer};
 use demo::Picture;
 use tokio::task::JoinSet;
 
-use crate::commands::console::bind_beside;
+use crate::commands::console::bind_default_port;
 use crate::output::Output;
 
 /// How long a killed server stays down, so that visitors can see the effect.
@@ -27,7 +27,7 @@ pub(crate) struct Page {
 
 /// Binds the page's port and prints its URL.
 pub(crate) async fn announce(credentials: &Credentials, output: &Output) -> Result<Address> {
-    let address = bind_beside(credentials).await?;
+    let address = bind_default_port(credentials).await?;
     output.note(format!("Demo console: {}#shop", address.url));
     Ok(address)
 }
@@ -49,7 +49,7 @@ impl Page {
     }
 
     /// A callback that publishes snapshots of the shop to the page.
-    pub(crate) fn onlooker(&self) -> Box<dyn Fn(Picture) + Send> {
+    pub(crate) fn on_snapshot(&self) -> Box<dyn Fn(Picture) + Send> {
         let observer = self.observer.clone();
         Box::new(move |picture| {
             observer.show_shop(serde_json::to_value(picture).expect("a picture is plain data"));

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::voters::parse_voter;
 use crate::arguments::Common;
 use crate::output::{Format, Table};
-use crate::{Told, Usage};
+use crate::{AlreadyReported, Usage};
 use client::words::plural;
 use cluster::{Health, Probe, Status};
 
@@ -104,7 +104,7 @@ impl StatusCommand {
         match status.health {
             Health::Healthy => Ok(()),
             Health::Degraded if !self.wait => Ok(()),
-            Health::Degraded | Health::Failing => Err(Told.into()),
+            Health::Degraded | Health::Failing => Err(AlreadyReported.into()),
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Usage;
 use crate::arguments::{Common, key_value};
-use crate::commands::console::show_beside;
+use crate::commands::console::serve_local;
 use crate::commands::features::PinnedFeatures;
 use crate::output::{Output, confirm};
 use cluster::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
@@ -112,7 +112,7 @@ impl Up {
         }
         let page = async {
             match console {
-                true => show_beside(&cluster, &output).await,
+                true => serve_local(&cluster, &output).await,
                 false => std::future::pending().await,
             }
         };

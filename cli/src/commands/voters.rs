@@ -67,7 +67,7 @@ impl QuorumAddCommand {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let (id, endpoint) = self.controller;
         let controllers = Controllers::with_active(common).await?;
-        controllers.check_that_it_answers(id, &endpoint).await?;
+        controllers.check_reachable(id, &endpoint).await?;
         controllers.change(common, id, Change::AddAt(endpoint)).await
     }
 }
@@ -82,7 +82,7 @@ impl QuorumRemoveCommand {
             let disk = member.directory_id.clone();
             controllers.change(common, self.id, Change::RemoveDirectoryId(disk)).await?;
         } else if let Ok(candidate) = controllers.member(self.id)
-            && controllers.check_that_it_answers(self.id, &candidate.endpoint).await.is_ok()
+            && controllers.check_reachable(self.id, &candidate.endpoint).await.is_ok()
         {
             bail!("controller {} is running and could still be elected; stop it first", self.id);
         }
@@ -120,7 +120,7 @@ impl QuorumReplaceCommand {
         let controllers = Controllers::with_active(common).await?;
         let lost = controllers.member(self.id)?.clone();
         let endpoint = self.at.unwrap_or(lost.endpoint);
-        controllers.check_that_it_answers(self.id, &endpoint).await?;
+        controllers.check_reachable(self.id, &endpoint).await?;
         controllers.change(common, self.id, Change::RemoveDirectoryId(lost.directory_id)).await?;
         let added = controllers.change(common, self.id, Change::AddAt(endpoint.clone())).await;
         added.with_context(|| {
@@ -264,7 +264,7 @@ impl Controllers {
     }
 
     /// Checks that a new voter is reachable, because a change that waits for an absent controller weakens the quorum.
-    async fn check_that_it_answers(&self, id: i32, endpoint: &str) -> Result<()> {
+    async fn check_reachable(&self, id: i32, endpoint: &str) -> Result<()> {
         let endpoints = [endpoint.to_owned()];
         let there = describe_quorum(&endpoints, &self.cluster_id, &self.credentials).await;
         match there.answered.first() {

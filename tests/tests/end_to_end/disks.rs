@@ -389,8 +389,8 @@ fn a_slow_disk_holds_up_writers_only() {
     const RECORDS: usize = 6;
     const READS: usize = 20;
     // Long sessions, so that a stalled test machine does not get a broker fenced.
-    let patient = ["broker.session.timeout.ms=10000", "zookeeper.session.timeout.ms=10000"];
-    with_cluster(&patient, |cluster| {
+    let long_sessions = ["broker.session.timeout.ms=10000", "zookeeper.session.timeout.ms=10000"];
+    with_cluster(&long_sessions, |cluster| {
         cluster.json("topics create written --partitions 1 --replication-factor 1");
         cluster.json("topics create read --partitions 3 --replication-factor 1");
         let broker = cluster.leader("written", 0);

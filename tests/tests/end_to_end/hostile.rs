@@ -407,7 +407,7 @@ impl HalfRequest {
     }
 
     /// Sends as much as the broker accepts, and checks whether it has closed the connection.
-    fn go_on(&mut self, chunk: &[u8]) {
+    fn send_more(&mut self, chunk: &[u8]) {
         let blocked = |error: &std::io::Error| error.kind() == ErrorKind::WouldBlock;
         while self.unsent > 0 && !self.closed {
             match self.stream.write(&chunk[..chunk.len().min(self.unsent)]) {
@@ -436,7 +436,7 @@ fn half_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
     let chunk = noise(13, 256 << 10);
     let mut most = 0;
     eventually("those that come slowly make room for others", || {
-        requests.iter_mut().for_each(|request| request.go_on(&chunk));
+        requests.iter_mut().for_each(|request| request.send_more(&chunk));
         most = most.max(resident(pid, "VmRSS"));
         let closed = requests.iter().filter(|request| request.closed).count();
         (closed >= HALF_REQUESTS_CLOSED).then_some(())

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tests::{Mode, SHORT_TIMEOUTS, eventually, janus, report, with_cluster_in};
 
 /// Relaxes the experiment's limit, because the test machine may stall for longer than a failover.
-fn patient(experiment: &str) -> String {
+fn with_relaxed_limit(experiment: &str) -> String {
     let limit = "write_gap_ms = 1000";
     assert!(experiment.contains(limit), "{experiment}");
     experiment.replace(limit, "write_gap_ms = 60000")
@@ -20,7 +20,7 @@ fn a_leader_is_killed_in_both_modes_and_the_report_says_so() {
     let folder = tempfile::tempdir().unwrap();
     let (file, out) = (folder.path().join("leader-kill.toml"), folder.path().join("out"));
     let experiment = fs::read_to_string("../cli/lab/experiments/leader-kill.toml").unwrap();
-    fs::write(&file, patient(&experiment)).unwrap();
+    fs::write(&file, with_relaxed_limit(&experiment)).unwrap();
     let run = |more: &str| {
         let run = janus(&format!("lab run --mode both --repeats 1 {more} -o json --out"));
         serde_json::from_str(&run.argument(&out).argument(&file).success()).unwrap()
@@ -98,7 +98,7 @@ fn an_experiment_that_follows_the_comments_of_the_template_runs() {
     let file = folder.path().join("mine.toml");
     janus("lab new").argument(&file).success();
     let written = fs::read_to_string(&file).unwrap();
-    let mine = patient(&written)
+    let mine = with_relaxed_limit(&written)
         .replace("\nrepeats = 3", "\nrepeats = 1")
         .replace("# seed = 7", "seed = 8");
     let more = "\n[[fault]]\nat_s = 1.5\npause = [\"controller active\"]\nfor_s = 1\n";

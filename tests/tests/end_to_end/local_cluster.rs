@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use support::{Folder, describe};
 
 /// Keeps a brief stall of the test machine from causing an election.
-const PATIENT: &str = "--set controller.quorum.election.timeout.ms=4000";
+const LONG_ELECTION_TIMEOUT: &str = "--set controller.quorum.election.timeout.ms=4000";
 
 /// Whether a process still runs. Zombies of other parents do not count.
 fn runs(pid: &Value) -> bool {
@@ -31,7 +31,7 @@ fn states(status: &Value) -> Vec<&str> {
 #[test]
 fn a_cluster_is_made_used_broken_mended_and_removed() {
     let folder = Folder::new();
-    let up = folder.json(&format!("up --detach --port 0 {PATIENT}"));
+    let up = folder.json(&format!("up --detach --port 0 {LONG_ELECTION_TIMEOUT}"));
     assert_eq!(up["mode"], "raft");
     assert_eq!(up["created"], true);
     let status = folder.wait_for_status(|status| status["controller"] != Value::Null);
@@ -104,7 +104,7 @@ fn a_cluster_is_made_used_broken_mended_and_removed() {
 #[test]
 fn servers_are_paused_resumed_stopped_and_restarted() {
     let folder = Folder::new();
-    folder.run(&format!("up --detach --port 0 {PATIENT}"));
+    folder.run(&format!("up --detach --port 0 {LONG_ELECTION_TIMEOUT}"));
     folder.run("topics create orders --partitions 3");
 
     folder.run("pause controller active");

@@ -34,7 +34,7 @@ mod properties;
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const READY_POLL: Duration = Duration::from_millis(50);
 /// The timeout of one request. A starting server may accept connections before it responds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a graceful shutdown may take before the server is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -386,10 +386,10 @@ async fn serves(server: &Server, credentials: &Credentials, brokers: &[i32]) -> 
         Role::ZooKeeper => zookeeper::part(&endpoint).await.is_some(),
         // A secured controller has no SASL, so a rejected login shows that it is ready.
         Role::Controller => matches!(
-            Connection::open(&endpoint, credentials, ANSWER_TIMEOUT).await,
+            Connection::open(&endpoint, credentials, RESPONSE_TIMEOUT).await,
             Ok(_) | Err(ClientError::Authentication { .. })
         ),
-        Role::Broker => match Connection::open(&endpoint, credentials, ANSWER_TIMEOUT).await {
+        Role::Broker => match Connection::open(&endpoint, credentials, RESPONSE_TIMEOUT).await {
             Ok(mut connection) => ready::knows(&mut connection, brokers).await.unwrap_or(false),
             Err(_) => false,
         },

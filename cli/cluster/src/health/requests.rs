@@ -235,9 +235,9 @@ pub(super) async fn servers_behind(name: &str) -> Option<Vec<String>> {
 
 pub(super) async fn zookeeper_mode(address: &str) -> Result<ZooKeeperMode, Failure> {
     match zookeeper::four_letters(address, "srvr").await {
-        Ok(response) => Ok(match zookeeper::parse_part(&response) {
-            Some(zookeeper::Part::Leader) => ZooKeeperMode::Leader,
-            Some(zookeeper::Part::Follower) => ZooKeeperMode::Follower,
+        Ok(response) => Ok(match zookeeper::parse_role(&response) {
+            Some(zookeeper::EnsembleRole::Leader) => ZooKeeperMode::Leader,
+            Some(zookeeper::EnsembleRole::Follower) => ZooKeeperMode::Follower,
             None if response.contains("not currently serving") => ZooKeeperMode::NotServing,
             None => ZooKeeperMode::Undisclosed,
         }),

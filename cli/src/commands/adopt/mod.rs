@@ -23,7 +23,7 @@ use self::findings::Findings;
 use self::translation::{Additions, Properties, Source, Translation, list, render};
 use super::voters::parse_voter;
 use crate::arguments::Common;
-use crate::{Told, Usage};
+use crate::{AlreadyReported, Usage};
 
 const UNPROTECTED: &str = "janus.zookeeper.allow.unprotected.credentials";
 const ZOOKEEPER_TIMEOUT_MS: u32 = 10_000;
@@ -512,5 +512,5 @@ fn report(common: &Common, findings: &Findings, success: impl FnOnce() -> String
         let last = if is_ready { success() } else { "nothing was changed".to_owned() };
         Vec::from_iter(warnings.chain(blockers).chain([last])).join("\n")
     })?;
-    if is_ready { Ok(()) } else { Err(Told.into()) }
+    if is_ready { Ok(()) } else { Err(AlreadyReported.into()) }
 }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::arguments::Common;
-use crate::{Told, Usage};
+use crate::{AlreadyReported, Usage};
 
 /// `ConfigSource` of a topic's own value, and of the dynamic values of one broker and of all.
 const DYNAMIC_SOURCES: [i8; 3] = [1, 2, 3];
@@ -88,7 +88,7 @@ impl Verify {
                 format!("{shown}\n{}", plural(count, "difference"))
             }
         })?;
-        if differences.is_empty() { Ok(()) } else { Err(Told.into()) }
+        if differences.is_empty() { Ok(()) } else { Err(AlreadyReported.into()) }
     }
 }
 

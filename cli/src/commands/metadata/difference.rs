@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::export;
-use crate::Told;
+use crate::AlreadyReported;
 use crate::arguments::Common;
 use crate::commands::voters::Controllers;
 use crate::output::Table;
@@ -46,7 +46,7 @@ impl MetadataDiffCommand {
         let equal = differences.is_empty();
         let document = json!({ "equal": equal, "differences": differences });
         common.output().show(&document, || table(&differences))?;
-        if equal { Ok(()) } else { Err(Told.into()) }
+        if equal { Ok(()) } else { Err(AlreadyReported.into()) }
     }
 }
 

@@ -15,7 +15,7 @@ use super::difference;
 use crate::arguments::Common;
 use crate::commands::voters::Controllers;
 use crate::output::Table;
-use crate::{Told, Unknown};
+use crate::{AlreadyReported, Unknown};
 
 /// Without new changes, all controllers converge within a heartbeat.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
@@ -93,7 +93,7 @@ impl MetadataVerifyCommand {
                 lines.join("\n")
             ));
         }
-        Err(Told.into())
+        Err(AlreadyReported.into())
     }
 }
 
