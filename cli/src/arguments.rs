@@ -242,7 +242,8 @@ impl Common {
         self.cluster()
     }
 
-    /// Fails if a remote cluster is selected, so that the command cannot act on the local one by accident.
+    /// Fails if a remote cluster is selected, so that the command cannot act on the local one by
+    /// accident.
     fn expect_local(&self) -> Result<()> {
         let named = match (&self.context, &self.bootstrap) {
             (Some(name), _) => format!("--context {name}"),
@@ -357,7 +358,8 @@ impl Common {
         Ok(())
     }
 
-    /// Selects the cluster. Flags override the environment, and both override a local cluster found by default.
+    /// Selects the cluster. Flags override the environment, and both override a local cluster found
+    /// by default.
     fn choose(&self) -> Result<Chosen> {
         if let Some(bootstrap) = &self.bootstrap {
             return Ok(Chosen::Address(bootstrap.clone()));

@@ -1,4 +1,5 @@
-//! Backslash escapes in arguments, for characters that are hard to pass through a shell: `\t`, `\n`, `\\`.
+//! Backslash escapes in arguments, for characters that are hard to pass through a shell: `\t`,
+//! `\n`, `\\`.
 
 /// Appends the character for `\` followed by `letter`. Unknown escapes are kept as they are.
 pub(crate) fn push(text: &mut String, letter: Option<char>) {

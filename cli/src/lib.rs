@@ -7,9 +7,9 @@
 //! output         tables, JSON, progress
 //! ```
 //!
-//! The commands are implemented by sibling crates, which other programs use too: `client` (requests to any Kafka
-//! cluster), `cluster` (local clusters), `lab`, `bench` and `demo`. The CLI holds no metadata and makes no cluster
-//! decisions; it sends requests to brokers and controllers.
+//! The commands are implemented by sibling crates, which other programs use too: `client` (requests
+//! to any Kafka cluster), `cluster` (local clusters), `lab`, `bench` and `demo`. The CLI holds no
+//! metadata and makes no cluster decisions; it sends requests to brokers and controllers.
 
 // Print only through `output`, which escapes untrusted text.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -43,9 +43,11 @@ pub(crate) struct AlreadyReported;
 /// How long to wait for work that an interrupted command left on other threads.
 const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Parses the command line, runs the command and reports its error. `build` is the commit that was compiled.
+/// Parses the command line, runs the command and reports its error. `build` is the commit that was
+/// compiled.
 ///
-/// Not `async`: a future is compiled in the crate that polls it, so the binary would compile every command again.
+/// Not `async`: a future is compiled in the crate that polls it, so the binary would compile every
+/// command again.
 pub fn main(build: Option<&str>) -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("the system has threads left");
     let status = runtime.block_on(run(Build::new(build)));

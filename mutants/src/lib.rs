@@ -1,9 +1,9 @@
 //! Mutants: deliberate bugs that a test program can enable, to show that the checkers detect them.
 //!
-//! Each mutant is one `if mutants::active(..)` at the place of the bug. Two things keep them out of servers.
-//! Without the feature `possible`, `active` is constant and the code is compiled out. Cargo can unify that feature
-//! into any build of the workspace, so a mutant also needs a call to `enable_from_environment`, which only test
-//! programs make.
+//! Each mutant is one `if mutants::active(..)` at the place of the bug. Two things keep them out of
+//! servers. Without the feature `possible`, `active` is constant and the code is compiled out.
+//! Cargo can unify that feature into any build of the workspace, so a mutant also needs a call to
+//! `enable_from_environment`, which only test programs make.
 
 mod recovery_paths;
 
@@ -166,7 +166,8 @@ mutants! {
     HealWithoutDelay = "heal-without-delay",
 }
 
-/// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real ensemble.
+/// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real
+/// ensemble.
 pub const FOUND_WITH_ZOOKEEPER: &[Mutant] = &[
     Mutant::IgnoreOwnEpoch,
     Mutant::WriteToLeftStore,

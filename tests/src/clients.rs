@@ -80,7 +80,8 @@ impl JavaClient {
 fn java(directory: Option<&Path>) -> Program {
     let libs = path_of("KAFKA_CLIENTS_LIBS", "kafka-4.3.0/libs");
     assert!(libs.is_dir(), "no jars of Apache Kafka in {}; run `make tools-test`", libs.display());
-    // The class data archive from `make tools-test`. It is optional, and the JVM must not log that it is missing.
+    // The class data archive from `make tools-test`. It is optional, and the JVM must not log that
+    // it is missing.
     let classes = libs.with_file_name("classes.jsa");
     Program::new("java")
         // A tool runs for about a second, too short for optimizing JIT compilation to pay off.

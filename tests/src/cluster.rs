@@ -16,14 +16,16 @@ use crate::{Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, python
 /// Tests start all members of a group at once, so the initial rebalance needs no delay.
 const QUICK: [&str; 1] = ["group.initial.rebalance.delay.ms=0"];
 
-/// Long enough that a slow machine causes no fencing or election. A killed server is detected without these timeouts.
+/// Long enough that a slow machine causes no fencing or election. A killed server is detected
+/// without these timeouts.
 const LONG_TIMEOUTS: [&str; 3] = [
     "broker.session.timeout.ms=18000",
     "zookeeper.session.timeout.ms=18000",
     "controller.quorum.election.timeout.ms=3000",
 ];
 
-/// A pseudo-setting that keeps the timeouts of `janus up`, for tests that wait for a session or election timeout.
+/// A pseudo-setting that keeps the timeouts of `janus up`, for tests that wait for a session or
+/// election timeout.
 pub const SHORT_TIMEOUTS: &str = "short timeouts";
 
 /// A setting for tests that inject ZooKeeper faults: three servers instead of one.
@@ -52,8 +54,8 @@ impl fmt::Display for Mode {
     }
 }
 
-/// A running cluster. It is stopped and removed when it is dropped; its data stays when the test has
-/// failed and `JANUS_TEST_KEEP` is set.
+/// A running cluster. It is stopped and removed when it is dropped; its data stays when the test
+/// has failed and `JANUS_TEST_KEEP` is set.
 #[derive(Debug)]
 pub struct Cluster {
     pub mode: Mode,
@@ -72,7 +74,8 @@ pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     }
 }
 
-/// For slow broker-only tests without faults. Runs in raft mode, and in both modes under `make soak`.
+/// For slow broker-only tests without faults. Runs in raft mode, and in both modes under
+/// `make soak`.
 pub fn with_any_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_wanted).take(crate::sized(1, 2)) {
         with_cluster_in(mode, settings, &test);
@@ -91,8 +94,8 @@ pub fn with_cluster_of(release: &Path, settings: &[&str], test: impl Fn(&Cluster
     }
 }
 
-/// Runs a test on the cluster that an earlier version left behind in `tests/fixtures`, in every mode.
-/// All its servers were killed at once.
+/// Runs a test on the cluster that an earlier version left behind in `tests/fixtures`, in every
+/// mode. All its servers were killed at once.
 pub fn with_old_cluster(version: &str, test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_wanted) {
         judge(Instant::now(), Cluster::unpack(mode, version), &test);
@@ -122,8 +125,9 @@ pub(crate) fn is_wanted(mode: &Mode) -> bool {
         || std::env::var_os("JANUS_TEST_MODE").is_none()
 }
 
-/// The base port of the next cluster. A cluster that is down for a moment must find its ports free again, so
-/// concurrent tests start from different blocks, and none from a block of `janus up --port 0`.
+/// The base port of the next cluster. A cluster that is down for a moment must find its ports free
+/// again, so concurrent tests start from different blocks, and none from a block of
+/// `janus up --port 0`.
 fn next_port() -> u16 {
     static CLUSTERS: AtomicU16 = AtomicU16::new(0);
     let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |it| it.parse().unwrap());
@@ -157,8 +161,8 @@ impl Cluster {
             .up(release, &format!("--port {} --mode {mode} {ensemble}{settings}", next_port()))
     }
 
-    /// Starts an earlier version's cluster from `tests/fixtures`. The fixture has its own ports, and `@DATA@` is the
-    /// placeholder for its directory.
+    /// Starts an earlier version's cluster from `tests/fixtures`. The fixture has its own ports,
+    /// and `@DATA@` is the placeholder for its directory.
     fn unpack(mode: Mode, version: &str) -> Self {
         let cluster = Self::in_folder(mode);
         let data = cluster.data();
@@ -262,8 +266,8 @@ impl Cluster {
         self.wait_for_metadata();
     }
 
-    /// Waits until all running brokers have applied the same metadata. After an admin request, any of them
-    /// then shows its effect.
+    /// Waits until all running brokers have applied the same metadata. After an admin request, any
+    /// of them then shows its effect.
     pub fn wait_for_metadata(&self) {
         eventually("all running brokers have the same metadata", || {
             let status = self.status();

@@ -6,12 +6,12 @@
 //!             kcat, Kafka's tools, Python, janus: Program ──> Finished or Background
 //! ```
 //!
-//! The binaries under test are in `JANUS_BIN_DIR`. A test also fails if a server panics or logs an unexpected error. A
-//! failed test prints the tail of every server's log.
+//! The binaries under test are in `JANUS_BIN_DIR`. A test also fails if a server panics or logs an
+//! unexpected error. A failed test prints the tail of every server's log.
 //!
-//! Read `cluster`, then `program`, then `clients`. `browser` drives Chromium. `znodes` compares the ZooKeeper trees of
-//! Janus and Apache Kafka. `machines` runs a cluster in three network namespaces. The harness treats the servers as
-//! black boxes.
+//! Read `cluster`, then `program`, then `clients`. `browser` drives Chromium. `znodes` compares the
+//! ZooKeeper trees of Janus and Apache Kafka. `machines` runs a cluster in three network
+//! namespaces. The harness treats the servers as black boxes.
 
 mod browser;
 mod clients;

@@ -8,8 +8,8 @@ const TAIL_LINES: usize = 25;
 /// A server that logs the same message more often than this is assumed to be stuck in a loop.
 const SAME_WORDS_MAX: usize = 1000;
 
-/// Panics if a server panicked, logged an error, or repeated a message too often. `logs` has each server's name and
-/// log. A line that contains an `expected` text does not count as an error.
+/// Panics if a server panicked, logged an error, or repeated a message too often. `logs` has each
+/// server's name and log. A line that contains an `expected` text does not count as an error.
 pub(crate) fn check(logs: &[(String, String)], expected: &[&str]) {
     for (server, log) in logs {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();

@@ -9,9 +9,9 @@
 //!  └─ ip netns machine-3  192.0.2.3  eth0 ── port-3 ──────────────────────────┘
 //! ```
 //!
-//! The machines are set up by the commands of `docs/operations/deployment.md` with the files of `janus deploy init`, and
-//! run the `ExecStart` lines of its units as the users that these name. What is written to a machine's
-//! file system stays in memory and is gone with the test.
+//! The machines are set up by the commands of `docs/operations/deployment.md` with the files of
+//! `janus deploy init`, and run the `ExecStart` lines of its units as the users that these name.
+//! What is written to a machine's file system stays in memory and is gone with the test.
 
 mod by_hand;
 
@@ -34,7 +34,8 @@ use crate::{Program, eventually, logs, report};
 /// The environment variable that passes the test's directory to the process inside the namespaces.
 const INSIDE: &str = "JANUS_TEST_INSIDE";
 
-/// The subdirectory of the test's directory that holds the machines' file systems. Logs are kept outside it.
+/// The subdirectory of the test's directory that holds the machines' file systems. Logs are kept
+/// outside it.
 const MEMORY: &str = "machines";
 
 /// A marker file that proves that the inner process found and started the test.
@@ -56,8 +57,8 @@ const COPIED: &str = "/srv/janus";
 /// have no systemd.
 const SYSTEMCTL: &str = "#!/bin/sh\necho \"$*\" >>/srv/systemctl\n";
 
-/// `sh -c SANDBOX sh ROOT PATHS COMMAND...` leaves only these paths writable, like `ProtectSystem=strict`.
-/// Without paths, everything stays writable.
+/// `sh -c SANDBOX sh ROOT PATHS COMMAND...` leaves only these paths writable, like
+/// `ProtectSystem=strict`. Without paths, everything stays writable.
 const SANDBOX: &str = r#"
 root=$1
 for path in /tmp $2; do [ ! -e "$root$path" ] || mount --rbind "$root$path" "$root$path"; done
@@ -66,8 +67,8 @@ shift 2
 exec chroot "$root" "$@"
 "#;
 
-/// Runs a test on three machines in each mode, as PID 1 of new namespaces. Requires root. `name` is the test's path in
-/// its binary.
+/// Runs a test on three machines in each mode, as PID 1 of new namespaces. Requires root. `name` is
+/// the test's path in its binary.
 pub fn with_machines(name: &str, test: impl FnOnce(&Machines)) {
     run_in_modes(name, &Mode::ALL, Setup::Deployed, test);
 }
@@ -113,7 +114,8 @@ fn run_in_modes(name: &str, modes: &[Mode], setup: Setup, test: impl FnOnce(&Mac
     modes.iter().copied().filter(is_wanted).for_each(|mode| run_inside(name, mode));
 }
 
-/// The inner process is killed when this thread exits, which also removes its servers, networks and mounts.
+/// The inner process is killed when this thread exits, which also removes its servers, networks and
+/// mounts.
 fn run_inside(name: &str, mode: Mode) {
     let mut folder = tempfile::tempdir().unwrap();
     let status = Command::new("setpriv")
@@ -302,7 +304,8 @@ impl Machines {
         run("ip link set bridge up");
     }
 
-    /// Creates a machine's network namespace and an overlay of the host's file system, and installs the binaries.
+    /// Creates a machine's network namespace and an overlay of the host's file system, and installs
+    /// the binaries.
     fn build(&self, number: usize) {
         let netns = netns(number);
         run(&format!("ip netns add {netns}"));
@@ -430,7 +433,8 @@ impl Machines {
     pub fn stop_unit(&self, number: usize, unit: &str) {
         let key = (number, unit.to_owned());
         let mut child = self.servers.borrow_mut().remove(&key).unwrap();
-        // `ip`, `chroot` and `setpriv` exec the server. It has not been reaped, so its pid cannot have been reused.
+        // `ip`, `chroot` and `setpriv` exec the server. It has not been reaped, so its pid cannot
+        // have been reused.
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         eventually("the unit stops", || child.try_wait().unwrap());
     }
@@ -469,8 +473,8 @@ impl Machines {
         eventually("a server of the ensemble leads", || MACHINES.into_iter().find(leads))
     }
 
-    /// Waits until every ZooKeeper server has rejoined the quorum. If the next one is stopped earlier, Debian 12's
-    /// ZooKeeper may lose committed transactions (ZOOKEEPER-4785).
+    /// Waits until every ZooKeeper server has rejoined the quorum. If the next one is stopped
+    /// earlier, Debian 12's ZooKeeper may lose committed transactions (ZOOKEEPER-4785).
     pub fn wait_for_the_ensemble(&self) {
         let takes_part = |number: usize| describe_zookeeper(number).contains("Mode: ");
         eventually("the ensemble is whole", || MACHINES.into_iter().all(takes_part).then_some(()));
@@ -535,7 +539,8 @@ fn repository() -> PathBuf {
     fs::canonicalize("..").expect("tests run in the folder of their crate")
 }
 
-/// The host name of a test machine. It differs from those in the deployment guide, to detect hard-coded names.
+/// The host name of a test machine. It differs from those in the deployment guide, to detect
+/// hard-coded names.
 pub fn host(number: usize) -> String {
     format!("{}.shop.test", ["alder", "birch", "cedar", "elm"][number - 1])
 }

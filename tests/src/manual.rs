@@ -86,7 +86,8 @@ pub struct Example {
     pub commands: String,
     /// Fenced with `machine`: in a deployed cluster, it runs as root on a server's machine.
     pub is_for_machine: bool,
-    /// Fenced with `local`: it is for a cluster of `janus up`. A block without either word is for both.
+    /// Fenced with `local`: it is for a cluster of `janus up`. A block without either word is for
+    /// both.
     pub is_for_local: bool,
     /// The output that the page shows.
     pub shown: String,

@@ -1,7 +1,7 @@
 //! Reads the znode tree of a ZooKeeper ensemble, and compares the shapes of two trees.
 //!
-//! A tree's shape consists of its paths, whether each znode is ephemeral or persistent, and the names and types of its
-//! JSON fields. Values are not compared.
+//! A tree's shape consists of its paths, whether each znode is ephemeral or persistent, and the
+//! names and types of its JSON fields. Values are not compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -59,7 +59,8 @@ impl Ensemble {
     pub fn connect(connect: &str) -> Self {
         let runtime = Runtime::new().unwrap();
         let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
-        // Use the longest session timeout that the ensemble allows, because the machine may be busy.
+        // Use the longest session timeout that the ensemble allows, because the machine may be
+        // busy.
         let connector = Client::connector().with_session_timeout(Duration::from_secs(60));
         let client = runtime.block_on(connector.connect(servers)).unwrap();
         let client = if chroot.is_empty() { client } else { client.chroot(chroot).unwrap() };
@@ -165,8 +166,8 @@ fn without_sequence(path: &str) -> String {
     }
 }
 
-/// Compares the shapes of two named trees. A subtree that only one has is reported once, at its root. An empty array
-/// matches elements of any type.
+/// Compares the shapes of two named trees. A subtree that only one has is reported once, at its
+/// root. An empty array matches elements of any type.
 pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTreeSet<Difference> {
     let (a, b) = (a.shape(), b.shape());
     let only = |name: &str, has: &Shape, lacks: &Shape| -> Vec<Difference> {
@@ -186,7 +187,8 @@ pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTree
     found
 }
 
-/// Whether `shape` has this path's parent, so that the path's absence is reported. False for array elements.
+/// Whether `shape` has this path's parent, so that the path's absence is reported. False for array
+/// elements.
 fn is_expected((path, names): &JsonPath, shape: &Shape) -> bool {
     match (names.split_last(), path.rsplit_once('/')) {
         (Some((name, above)), _) => {

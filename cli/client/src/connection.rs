@@ -66,7 +66,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to `host:port` and negotiates API versions. `timeout` applies to each step of the setup and to every request.
+    /// Connects to `host:port` and negotiates API versions. `timeout` applies to each step of the
+    /// setup and to every request.
     pub async fn open(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Self> {
         let unreachable = |source| ClientError::Unreachable { address: address.into(), source };
         let resolved = within(timeout, lookup_host(address)).await.map_err(unreachable)?.collect();
@@ -136,7 +137,8 @@ impl Connection {
             reauthenticate_at: None,
         };
         let served = connection.negotiate().await.map_err(|error| match error {
-            // The listener requires TLS, or rejects our certificate, which TLS 1.3 reports after the handshake.
+            // The listener requires TLS, or rejects our certificate, which TLS 1.3 reports after
+            // the handshake.
             ClientError::Unreachable { source, .. }
                 if source.kind() == io::ErrorKind::InvalidData =>
             {

@@ -9,7 +9,8 @@ use crate::wait::{Wait, WaitPolicy};
 use crate::words::plural;
 use crate::{Client, PartitionName};
 
-/// How long after the last progress the sizes are checked. A check lists all replicas of the lagging brokers.
+/// How long after the last progress the sizes are checked. A check lists all replicas of the
+/// lagging brokers.
 const SIZES_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a check that found no progress.
 const SIZES_BACKOFF: Duration = Duration::from_millis(500);

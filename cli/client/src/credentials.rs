@@ -138,14 +138,16 @@ impl Credentials {
         }
     }
 
-    /// The same identity as librdkafka settings, which contain secrets. librdkafka reads no JKS, so stores become PEM.
+    /// The same identity as librdkafka settings, which contain secrets. librdkafka reads no JKS, so
+    /// stores become PEM.
     pub fn librdkafka(&self) -> Vec<(String, String)> {
         let mut settings = vec![(PROTOCOL, self.protocol().to_owned())];
         if let Some(connector) = &self.tls {
             let pem = connector.pem();
             let algorithm = if pem.verify_hostname { "https" } else { "none" };
             settings.push(("ssl.endpoint.identification.algorithm", algorithm.into()));
-            // A statically linked OpenSSL does not know where this system keeps its CA certificates.
+            // A statically linked OpenSSL does not know where this system keeps its CA
+            // certificates.
             let authorities = Some(connector.authorities()).filter(|it| !it.is_empty());
             settings.extend(authorities.map(|it| ("ssl.ca.pem", it)));
             if let Some((chain, key)) = pem.identity {

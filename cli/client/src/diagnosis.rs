@@ -27,8 +27,9 @@ pub enum Work {
 }
 
 impl Client {
-    /// Monitors a producer or consumer in this process. Reports why it stalls, and returns that reason after the
-    /// timeout. `progress` returns a value that changes with any progress, or `None` if no work is pending.
+    /// Monitors a producer or consumer in this process. Reports why it stalls, and returns that
+    /// reason after the timeout. `progress` returns a value that changes with any progress, or
+    /// `None` if no work is pending.
     pub async fn watch(
         &mut self,
         work: &Work,

@@ -59,7 +59,8 @@ pub struct Member {
 /// How far a member has converged to the assignment that the coordinator computed (KIP-848).
 #[derive(Clone, Debug, Serialize)]
 pub struct Reconciliation {
-    /// The member's `group.protocol`, or `unknown`. A group has members of both protocols while it migrates.
+    /// The member's `group.protocol`, or `unknown`. A group has members of both protocols while it
+    /// migrates.
     pub protocol: &'static str,
     /// The member epoch.
     pub epoch: i32,
@@ -152,7 +153,8 @@ impl Client {
         Ok(group)
     }
 
-    /// `None` for a classic group, or if the broker does not support ConsumerGroupDescribe (KIP-848).
+    /// `None` for a classic group, or if the broker does not support ConsumerGroupDescribe
+    /// (KIP-848).
     async fn describe_consumer_group(
         &mut self,
         coordinator: i32,
@@ -271,7 +273,8 @@ impl Client {
         Ok(committed)
     }
 
-    /// Computes, without committing them, the offsets for resetting a group to `position` in a topic or partition.
+    /// Computes, without committing them, the offsets for resetting a group to `position` in a
+    /// topic or partition.
     pub async fn plan_reset(
         &mut self,
         group: &str,
@@ -386,7 +389,8 @@ fn as_names<S: serde::Serializer>(
     names(partitions).serialize(serializer)
 }
 
-/// Restricts `metadata` to the requested partition, if any. Fails if the topic or partition does not exist.
+/// Restricts `metadata` to the requested partition, if any. Fails if the topic or partition does
+/// not exist.
 fn narrow(metadata: &mut MetadataResponse, name: &str, partition: Option<i32>) -> Result<()> {
     let topic = metadata.topics.first_mut().context("the response does not include the topic")?;
     check(format!("cannot find topic '{name}'"), topic.error_code, None)?;

@@ -1,5 +1,6 @@
-//! Transaction markers take offsets, so a consumer that has read every record can seem to lag for ever. A small fetch
-//! at its committed offset finds the markers, which are then left out of its lag.
+//! Transaction markers take offsets, so a consumer that has read every record can seem to lag for
+//! ever. A small fetch at its committed offset finds the markers, which are then left out of its
+//! lag.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +69,8 @@ pub fn request(backlogs: &[Backlog]) -> FetchRequest {
 }
 
 impl Client {
-    /// The number of markers in each small backlog. Partitions that this client cannot read count none.
+    /// The number of markers in each small backlog. Partitions that this client cannot read count
+    /// none.
     pub(crate) async fn markers_in_backlogs(
         &mut self,
         metadata: &MetadataResponse,

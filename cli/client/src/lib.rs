@@ -1,7 +1,7 @@
 //! A small Kafka client for administration: one connection to each broker, one request at a time.
 //!
-//! `produce` and `consume` use librdkafka. This crate sends the requests that librdkafka does not offer, using the
-//! project's own codec. It works with any Kafka broker.
+//! `produce` and `consume` use librdkafka. This crate sends the requests that librdkafka does not
+//! offer, using the project's own codec. It works with any Kafka broker.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -56,9 +56,11 @@ pub use wait::{Wait, WaitPolicy};
 
 /// The request timeout, unless the caller has a lower limit.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The broker-side timeout of admin requests. It is below the client's, so that the response arrives in time.
+/// The broker-side timeout of admin requests. It is below the client's, so that the response
+/// arrives in time.
 pub const ADMIN_TIMEOUT_MS: i32 = 20_000;
-/// Timeout for connection setup, including ApiVersions. A hung broker stays in the metadata until it is fenced.
+/// Timeout for connection setup, including ApiVersions. A hung broker stays in the metadata until
+/// it is fenced.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// After waiting this long, the client diagnoses the cause and retries less often.
@@ -108,7 +110,8 @@ impl Client {
         };
         let metadata = client.cached_metadata(Some(&[])).await;
         match client.credentials.login {
-            // A SASL listener responds to ApiVersions, and closes the connection at any other request.
+            // A SASL listener responds to ApiVersions, and closes the connection at any other
+            // request.
             None => metadata.context(
                 "cannot fetch metadata (if the listener requires SASL, pass credentials with \
                  --command-config)",
@@ -123,7 +126,8 @@ impl Client {
         self.brokers.keys().copied()
     }
 
-    /// The metadata of some topics, or of all of them, from a broker that reaches the controller if there is one.
+    /// The metadata of some topics, or of all of them, from a broker that reaches the controller if
+    /// there is one.
     pub async fn metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
         let response = self.cached_metadata(topics).await?;
         let Some(address) = self.any.redirect(&response) else { return Ok(response) };
@@ -207,7 +211,8 @@ impl Client {
         }
     }
 
-    /// Sends an admin request. Refreshes the metadata and retries while `code` of the response is NOT_CONTROLLER.
+    /// Sends an admin request. Refreshes the metadata and retries while `code` of the response is
+    /// NOT_CONTROLLER.
     pub async fn administer<R: Request>(
         &mut self,
         request: &R,
@@ -216,8 +221,8 @@ impl Client {
         Ok(self.administer_again(request, code).await?.0)
     }
 
-    /// Like [`Self::administer`], but also returns whether it retried. If so, an earlier attempt may have been applied
-    /// despite its error.
+    /// Like [`Self::administer`], but also returns whether it retried. If so, an earlier attempt
+    /// may have been applied despite its error.
     pub(crate) async fn administer_again<R: Request>(
         &mut self,
         request: &R,
@@ -271,8 +276,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a request to a group's coordinator. Retries while `code` of the response shows that the coordinator has
-    /// moved, is loading, or has too few in-sync replicas.
+    /// Sends a request to a group's coordinator. Retries while `code` of the response shows that
+    /// the coordinator has moved, is loading, or has too few in-sync replicas.
     pub async fn call_coordinator<R: Request>(
         &mut self,
         group: &str,
@@ -307,7 +312,8 @@ impl Client {
         if !self.brokers.contains_key(&id) {
             self.metadata(Some(&[])).await?;
         }
-        // FindCoordinator returns a broker as soon as it leads the offsets partition, before it has loaded it.
+        // FindCoordinator returns a broker as soon as it leads the offsets partition, before it has
+        // loaded it.
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
         let response = self.call_broker(id, &request).await?;
         let group = response.groups.first().context("the response does not include the group")?;

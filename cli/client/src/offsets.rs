@@ -38,8 +38,9 @@ pub type PartitionName = (String, i32);
 pub type Offsets = BTreeMap<PartitionName, std::result::Result<i64, ErrorCode>>;
 
 impl Client {
-    /// The offset of the first record at or after a timestamp ([`LATEST`], [`EARLIEST`], or milliseconds) for every
-    /// partition of the topics in `metadata`. Past the last record the offset is -1.
+    /// The offset of the first record at or after a timestamp ([`LATEST`], [`EARLIEST`], or
+    /// milliseconds) for every partition of the topics in `metadata`. Past the last record the
+    /// offset is -1.
     pub async fn offsets(
         &mut self,
         metadata: &MetadataResponse,

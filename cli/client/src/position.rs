@@ -58,7 +58,8 @@ fn parse(text: &str, now: Duration) -> Option<Position> {
     }
 }
 
-/// Parses epoch milliseconds, or a date with an optional time. The default time zone is the local one.
+/// Parses epoch milliseconds, or a date with an optional time. The default time zone is the local
+/// one.
 fn time_ms(text: &str) -> Option<i64> {
     if let Ok(milliseconds) = text.parse::<i64>() {
         return Some(milliseconds).filter(|it| *it >= 0);

@@ -17,8 +17,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 type Assignment = BTreeMap<PartitionName, Vec<i32>>;
 
 impl Client {
-    /// Waits until every broker that responds has the same replica assignment for `topics` as this client's broker. The
-    /// change is already committed, so a broker that is down or lags for too long is not an error.
+    /// Waits until every broker that responds has the same replica assignment for `topics` as this
+    /// client's broker. The change is already committed, so a broker that is down or lags for too
+    /// long is not an error.
     pub async fn wait_for_propagation(&mut self, topics: &[String]) {
         let Ok(metadata) = self.metadata(Some(topics)).await else { return };
         let (expected, request) = (assignment(&metadata), metadata_request(Some(topics)));

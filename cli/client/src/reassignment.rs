@@ -21,7 +21,8 @@ use crate::placement::{self, Availability, Brokers, Placement, Sizes};
 use crate::propagation::PROPAGATION_MAX;
 use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check};
 
-/// Limits concurrent reassignments, because new replicas that copy whole logs slow down the in-sync followers.
+/// Limits concurrent reassignments, because new replicas that copy whole logs slow down the in-sync
+/// followers.
 const MOVES_AT_ONCE: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -76,8 +77,8 @@ impl Layout {
         Self { partitions, brokers, ..Self::default() }
     }
 
-    /// Excludes the removing replicas, which Metadata still lists. A plan that kept them would permanently raise the
-    /// replication factor.
+    /// Excludes the removing replicas, which Metadata still lists. A plan that kept them would
+    /// permanently raise the replication factor.
     fn exclude_removing(&mut self, leaving: BTreeMap<PartitionName, Vec<i32>>) {
         for it in &mut self.partitions {
             if let Some(leaving) = leaving.get(&(it.topic.clone(), it.partition)) {
@@ -119,7 +120,8 @@ impl Layout {
     /// The moves that take all replicas off a broker.
     pub fn plan_drain(&self, id: i32) -> Result<Vec<Placement>> {
         let mut moves = placement::drain(&self.partitions, &self.brokers, &self.sizes, id)?;
-        // Include the moves of an interrupted command. Resubmitting is idempotent and lets us wait for them.
+        // Include the moves of an interrupted command. Resubmitting is idempotent and lets us wait
+        // for them.
         moves.extend(self.leave(id).cloned());
         Ok(moves)
     }
@@ -136,8 +138,8 @@ impl Layout {
 impl Client {
     /// The replica assignment of some topics, or of all.
     pub async fn layout(&mut self, topics: Option<&[String]>) -> Result<Layout> {
-        // List reassignments before fetching metadata: if one completes in between, its removing replicas are gone from
-        // the metadata too.
+        // List reassignments before fetching metadata: if one completes in between, its removing
+        // replicas are gone from the metadata too.
         let moving = self.reassignments(None).await?;
         let (leaving, adding) = moving
             .map(|(name, it)| ((name.clone(), it.removing_replicas), (name, it.adding_replicas)))
@@ -163,8 +165,8 @@ impl Client {
         brokers.into_iter().filter(|it| it.is_fenced).collect()
     }
 
-    /// Adds what a plan needs to a layout: the partition sizes and the cordoned brokers. Returns the running
-    /// brokers that did not report their sizes.
+    /// Adds what a plan needs to a layout: the partition sizes and the cordoned brokers. Returns
+    /// the running brokers that did not report their sizes.
     pub async fn inspect_brokers(&mut self, layout: &mut Layout) -> Vec<i32> {
         let running: Vec<i32> = self.brokers().filter(|id| !layout.brokers.is_down(*id)).collect();
         let (disks, cordoned) =
@@ -181,8 +183,8 @@ impl Client {
         unknown
     }
 
-    /// Reassigns partitions and waits for completion. `throttle` is in bytes per second per broker. After an error,
-    /// ongoing reassignments continue and stay throttled.
+    /// Reassigns partitions and waits for completion. `throttle` is in bytes per second per broker.
+    /// After an error, ongoing reassignments continue and stay throttled.
     pub async fn move_partitions(
         &mut self,
         moves: &[Placement],
@@ -206,7 +208,8 @@ impl Client {
                     break;
                 }
                 if throttle.is_some() {
-                    // Removes the throttles of completed reassignments now: `--cancel` covers only ongoing ones.
+                    // Removes the throttles of completed reassignments now: `--cancel` covers only
+                    // ongoing ones.
                     let arrived = names.extract_if(.., |it| !ongoing.contains_key(it));
                     self.unthrottle(&Vec::from_iter(arrived)).await?;
                 }
@@ -219,8 +222,8 @@ impl Client {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             self.verify_arrival(some).await?;
-            // This also removes the throttles of an interrupted command. Without `throttle`, ignore errors: a user who
-            // cannot describe configs has set none.
+            // This also removes the throttles of an interrupted command. Without `throttle`, ignore
+            // errors: a user who cannot describe configs has set none.
             was_throttled |= match self.unthrottle(&names).await {
                 Err(_) if throttle.is_none() => false,
                 listed => listed? || throttle.is_some(),
@@ -347,8 +350,8 @@ impl Client {
             if is_left && layout.leave(id).next().is_none() {
                 return Ok(moved.len());
             }
-            // Skip completed moves, which a broker's metadata may not show yet. Topics created meanwhile may still have
-            // replicas on the broker.
+            // Skip completed moves, which a broker's metadata may not show yet. Topics created
+            // meanwhile may still have replicas on the broker.
             layout.partitions.retain(|it| !moved.contains(&(it.topic.clone(), it.partition)));
             self.inspect_brokers(&mut layout).await;
             let moves = layout.plan_drain(id)?;

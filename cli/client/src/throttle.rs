@@ -1,4 +1,5 @@
-//! Sets and removes the replication throttles of a reassignment, with the keys of `kafka-reassign-partitions`.
+//! Sets and removes the replication throttles of a reassignment, with the keys of
+//! `kafka-reassign-partitions`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -90,7 +91,8 @@ impl Client {
         }
     }
 
-    /// Edits the leader's list (0) and the follower's (1), unless it is `*`. Returns whether either changed.
+    /// Edits the leader's list (0) and the follower's (1), unless it is `*`. Returns whether either
+    /// changed.
     async fn edit_throttled(
         &mut self,
         topic: &str,

@@ -25,7 +25,8 @@ pub struct NewTopic {
 }
 
 impl Client {
-    /// Creates a topic. An existing topic is an error unless `may_exist`, in which case this returns false.
+    /// Creates a topic. An existing topic is an error unless `may_exist`, in which case this
+    /// returns false.
     pub async fn create_topic(&mut self, topic: &NewTopic, may_exist: bool) -> Result<bool> {
         let config = |(name, value): &(String, String)| CreatableTopicConfig {
             name: name.as_str().into(),

@@ -75,7 +75,8 @@ pub struct OpenTransaction {
 }
 
 impl Client {
-    /// The transactional ids in these states and with these producer ids. An empty filter matches all.
+    /// The transactional ids in these states and with these producer ids. An empty filter matches
+    /// all.
     pub async fn list_transactions(
         &mut self,
         states: &[String],
@@ -266,7 +267,8 @@ impl Client {
         Ok(open)
     }
 
-    /// The open transactions that no coordinator knows, and that are unchanged after the coordinators were queried.
+    /// The open transactions that no coordinator knows, and that are unchanged after the
+    /// coordinators were queried.
     pub async fn hanging_transactions(
         &mut self,
         only: Option<&PartitionName>,

@@ -1,4 +1,5 @@
-//! Waits for a cluster: reports the reason after three seconds, and times out if there is no progress.
+//! Waits for a cluster: reports the reason after three seconds, and times out if there is no
+//! progress.
 
 use std::fmt;
 use std::sync::Arc;

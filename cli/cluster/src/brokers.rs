@@ -1,4 +1,5 @@
-//! Adds and removes the brokers of a local cluster. A new broker copies the settings of an existing one.
+//! Adds and removes the brokers of a local cluster. A new broker copies the settings of an existing
+//! one.
 
 use std::fs;
 
@@ -17,8 +18,8 @@ use super::state::{ClusterState, Role, Server, ServerId, endpoints, lock};
 const BROKERS_MAX: i32 = 90;
 
 impl LocalCluster {
-    /// Starts an additional broker and waits until it is ready. `taken` lists the IDs of registered brokers that this
-    /// directory does not manage.
+    /// Starts an additional broker and waits until it is ready. `taken` lists the IDs of registered
+    /// brokers that this directory does not manage.
     pub async fn add_broker(&self, taken: &[i32]) -> Result<Server> {
         let (server, _claims) = {
             let _lock = lock(&self.data).await?;
@@ -64,7 +65,8 @@ impl LocalCluster {
         format_server(&Environment::of(state).load(&path)?, cluster_id).map(drop)
     }
 
-    /// Replaces a broker without downtime: adds a new one, then drains, stops, unregisters and deletes the old one.
+    /// Replaces a broker without downtime: adds a new one, then drains, stops, unregisters and
+    /// deletes the old one.
     pub async fn replace_broker(&self, id: i32) -> Result<ServerId> {
         let old = ServerId::broker(id);
         let new = self.add_broker(&[]).await?.id;

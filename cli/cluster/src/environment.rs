@@ -25,7 +25,8 @@ const KEYS_OF_FLAGS: [(&str, &[&str]); 5] = [
 pub(crate) struct Environment {
     pub(crate) kept: Vec<(String, String)>,
     pub(crate) removed: Vec<String>,
-    /// The effect of each variable that concerns servers. Values are omitted: they may be passwords.
+    /// The effect of each variable that concerns servers. Values are omitted: they may be
+    /// passwords.
     pub(crate) notes: Vec<String>,
 }
 

@@ -47,7 +47,8 @@ impl ServerBuild {
 }
 
 impl Features {
-    /// From the active controller's response. `None` for a standby, or for a release without feature levels.
+    /// From the active controller's response. `None` for a standby, or for a release without
+    /// feature levels.
     pub fn of(reply: &DescribeQuorumReply) -> Option<Self> {
         let features = reply.features.as_ref()?;
         let mut finalized = Levels::from([(JANUS_VERSION.to_owned(), INITIAL)]);

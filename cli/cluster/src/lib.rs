@@ -10,12 +10,13 @@
 //! DIR/zookeeper-1/zoo.cfg, data/, server.log
 //! ```
 //!
-//! The building blocks are `state`, `process`, `ports` and `properties`. On top of them are `start` (create and start),
-//! `ready` (readiness checks), `stop` (signals, controlled shutdown), `restart` (rolling restart), `brokers` (add and
-//! remove), `target` (server selection), `zookeeper` (the local ensemble), `disk` (fault injection), `switch` (mode
-//! switch), and `view`, `status`, `health` and `updates` (monitoring). `apache_kafka` runs Apache Kafka in the same
-//! way, for comparison. [`LocalCluster`] is only a handle: all state is in the directory, so that several `janus`
-//! processes can act on one cluster.
+//! The building blocks are `state`, `process`, `ports` and `properties`. On top of them are `start`
+//! (create and start), `ready` (readiness checks), `stop` (signals, controlled shutdown), `restart`
+//! (rolling restart), `brokers` (add and remove), `target` (server selection), `zookeeper` (the
+//! local ensemble), `disk` (fault injection), `switch` (mode switch), and `view`, `status`,
+//! `health` and `updates` (monitoring). `apache_kafka` runs Apache Kafka in the same way, for
+//! comparison. [`LocalCluster`] is only a handle: all state is in the directory, so that several
+//! `janus` processes can act on one cluster.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -143,7 +144,8 @@ impl LocalCluster {
         Ok(Self { disk_faults: Some(library), ..self })
     }
 
-    /// Enables clock skew, and proxies between the ZooKeeper servers if network fault injection is enabled.
+    /// Enables clock skew, and proxies between the ZooKeeper servers if network fault injection is
+    /// enabled.
     pub fn with_preload(self) -> Result<Self> {
         Ok(Self { preload: Some(find_disk_faults(&self.binaries)?), ..self })
     }
@@ -223,7 +225,8 @@ fn remove_folder(folder: &Path) -> Result<()> {
     }
 }
 
-/// The directory with the server binaries: `JANUS_BIN_DIR`, this executable's directory, or (for tests) its parent.
+/// The directory with the server binaries: `JANUS_BIN_DIR`, this executable's directory, or (for
+/// tests) its parent.
 pub fn find_binaries() -> Result<PathBuf> {
     if let Some(folder) = std::env::var_os("JANUS_BIN_DIR") {
         return Ok(folder.into());

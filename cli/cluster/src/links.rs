@@ -1,4 +1,5 @@
-//! Routes the traffic between the servers of a local cluster through proxies, for network fault injection.
+//! Routes the traffic between the servers of a local cluster through proxies, for network fault
+//! injection.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -12,8 +13,8 @@ use super::state::{ClusterState, Role, Server, ServerId};
 use super::{LocalCluster, Usage};
 
 impl LocalCluster {
-    /// Enables network fault injection. Servers started afterwards reach each other through proxies in this process, so
-    /// it must outlive them.
+    /// Enables network fault injection. Servers started afterwards reach each other through proxies
+    /// in this process, so it must outlive them.
     pub fn with_links(self) -> Self {
         Self { network: Some(Arc::default()), ..self }
     }
@@ -32,7 +33,8 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Starts a proxy from each broker and controller to every other server, and configures them to use it.
+    /// Starts a proxy from each broker and controller to every other server, and configures them to
+    /// use it.
     pub(super) async fn start_proxies(&self, state: &ClusterState) -> Result<()> {
         let Some(network) = self.network() else { return Ok(()) };
         if self.preload.is_some() {
@@ -79,7 +81,8 @@ mod tests {
     use crate::properties::{of_server, render};
     use crate::state::Mode;
 
-    /// A server that knew a peer's real address could bypass the proxies, and with them a network partition.
+    /// A server that knew a peer's real address could bypass the proxies, and with them a network
+    /// partition.
     #[tokio::test]
     async fn no_server_knows_a_way_round_the_links() {
         let folder = tempfile::tempdir().unwrap();

@@ -5,10 +5,10 @@
 //!           <──                  <── [  faults of 2 -> 1 ] <──
 //! ```
 //!
-//! A link is one direction between two servers. Its faults apply to all bytes in that direction, regardless of which
-//! side opened the connection. A partitioned link holds data back and delivers it after healing, as TCP does. No
-//! privileges are needed. Unlike in a real network, connecting over a partitioned link succeeds: the proxy accepts the
-//! connection but forwards nothing.
+//! A link is one direction between two servers. Its faults apply to all bytes in that direction,
+//! regardless of which side opened the connection. A partitioned link holds data back and delivers
+//! it after healing, as TCP does. No privileges are needed. Unlike in a real network, connecting
+//! over a partitioned link succeeds: the proxy accepts the connection but forwards nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
@@ -26,7 +26,8 @@ use tokio::time::Instant;
 
 /// The maximum size of one forwarded chunk.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The maximum number of chunks in flight in one direction of a connection. Beyond it, the sender is blocked.
+/// The maximum number of chunks in flight in one direction of a connection. Beyond it, the sender
+/// is blocked.
 const CHUNKS_MAX: usize = 256;
 /// The number of chunks from which the latency of a link is measured.
 const SAMPLES_MAX: usize = 101;
@@ -46,8 +47,9 @@ pub struct LinkFaults {
     pub bytes_per_s: Option<u32>,
 }
 
-/// How a client retries a refused connection. The proxy has already accepted the connection when the server refuses
-/// it, so it must retry on behalf of a client that would give up on a closed connection.
+/// How a client retries a refused connection. The proxy has already accepted the connection when
+/// the server refuses it, so it must retry on behalf of a client that would give up on a closed
+/// connection.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ConnectRetries {
     pub(crate) count: u32,
@@ -106,7 +108,8 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
         lock(&self.links).entry((from.clone(), to.clone())).or_default().clone()
     }
 
-    /// Starts the proxy through which `from` reaches `to`, which listens at `address`. Returns the proxy's port.
+    /// Starts the proxy through which `from` reaches `to`, which listens at `address`. Returns the
+    /// proxy's port.
     pub async fn open(&self, from: &Peer, to: &Peer, address: SocketAddr) -> io::Result<u16> {
         self.open_with_retries(from, to, address, ConnectRetries::default()).await
     }
@@ -136,7 +139,8 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
         *lock(&self.link(from, to).distance) = latency;
     }
 
-    /// The median time that recent traffic took in one direction, plus that of the other. `None` without traffic.
+    /// The median time that recent traffic took in one direction, plus that of the other. `None`
+    /// without traffic.
     pub fn round_trip(&self, one: &Peer, other: &Peer) -> Option<Duration> {
         Some(self.link(one, other).measured_latency()? + self.link(other, one).measured_latency()?)
     }
@@ -181,8 +185,8 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
     }
 }
 
-/// The proxy's accept loop. While the target server refuses connections, the proxy closes its own listener, so that
-/// peers also get "connection refused" and can tell that the process is down.
+/// The proxy's accept loop. While the target server refuses connections, the proxy closes its own
+/// listener, so that peers also get "connection refused" and can tell that the process is down.
 async fn accept_loop(
     mut listener: TcpListener,
     port: u16,

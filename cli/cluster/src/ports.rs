@@ -1,9 +1,9 @@
 //! Allocates the ports of a local cluster, avoiding conflicts with other clusters on the machine.
 //!
-//! Each kind of listener has its own range above the base port. If any port of the requested block is taken, the whole
-//! block moves up, so that the pattern stays recognisable. A chosen port is still free until the server binds it.
-//! During that time a claim (an abstract Unix socket, released when the process exits) keeps other `janus` processes
-//! from choosing it.
+//! Each kind of listener has its own range above the base port. If any port of the requested block
+//! is taken, the whole block moves up, so that the pattern stays recognisable. A chosen port is
+//! still free until the server binds it. During that time a claim (an abstract Unix socket,
+//! released when the process exits) keeps other `janus` processes from choosing it.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
@@ -11,7 +11,8 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 
 use super::state::{Server, ServerId};
 
-/// How far a block moves if one of its ports is taken. The search ends below the kernel's ephemeral port range.
+/// How far a block moves if one of its ports is taken. The search ends below the kernel's ephemeral
+/// port range.
 const BLOCK_STEP: u16 = 1000;
 const PORT_MAX: u16 = 32_000;
 /// The highest base port at which a whole block still fits.
@@ -115,7 +116,8 @@ impl Claims {
     }
 }
 
-/// Assigns servers to the first entirely free block of ports, starting at `base`. A base of 0 means any.
+/// Assigns servers to the first entirely free block of ports, starting at `base`. A base of 0 means
+/// any.
 pub(super) fn choose(base: u16, sizes: Sizes) -> Option<(Vec<Server>, Claims)> {
     find(base, |ports| ports.servers(sizes))
 }

@@ -15,8 +15,9 @@ use crate::network::{ConnectRetries, Network};
 use crate::state::{Role, Server, ServerId, zookeeper_ports};
 
 const ROUTES: &str = "routes";
-/// A ZooKeeper leader opens its quorum port only after the election, so its followers retry like this. If a follower's
-/// connection is closed instead, it starts another election, while the leader waits for it for `initLimit` ticks.
+/// A ZooKeeper leader opens its quorum port only after the election, so its followers retry like
+/// this. If a follower's connection is closed instead, it starts another election, while the leader
+/// waits for it for `initLimit` ticks.
 const QUORUM_PORT_RETRIES: ConnectRetries =
     ConnectRetries { count: 4, backoff: Duration::from_millis(100) };
 
@@ -67,7 +68,8 @@ fn connect_retries(server: &Server, port: u16) -> ConnectRetries {
     }
 }
 
-/// Routes each server's connections to every port of the others through `network`, from its next start.
+/// Routes each server's connections to every port of the others through `network`, from its next
+/// start.
 pub(crate) async fn write_routes(
     network: &Network<ServerId>,
     servers: &[&Server],

@@ -1,7 +1,7 @@
 //! Starts, identifies, signals and waits for a local server process.
 //!
-//! A process is identified by its pid and start time, so that a reused pid is never signalled. Signals go through a
-//! pidfd, so there is no race between the check and the signal.
+//! A process is identified by its pid and start time, so that a reused pid is never signalled.
+//! Signals go through a pidfd, so there is no race between the check and the signal.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -76,7 +76,8 @@ impl Process {
     pub fn state(&self) -> ProcessState {
         match read_stat(self.pid) {
             Some(stat) if stat.started != self.started => ProcessState::Gone,
-            // A zombie with other threads is still exiting, and keeps its files open until they are gone.
+            // A zombie with other threads is still exiting, and keeps its files open until they are
+            // gone.
             Some(Stat { state: 'Z' | 'X' | 'x', threads: ..=1, .. }) | None => ProcessState::Gone,
             Some(Stat { state: 'T' | 't', .. }) => ProcessState::Paused,
             Some(_) => ProcessState::Running,
@@ -150,8 +151,8 @@ fn read_stat(pid: i32) -> Option<Stat> {
     Some(Stat { state, threads, started: format!("{}/{start_ticks}", procinfo::boot_id()?) })
 }
 
-/// User and system time that a process has used since it started, all its threads, in clock ticks. `None` when it
-/// has ended.
+/// User and system time that a process has used since it started, all its threads, in clock ticks.
+/// `None` when it has ended.
 pub fn cpu_ticks(pid: i32) -> Option<u64> {
     Some(procinfo::stat(pid)?.cpu_ticks)
 }

@@ -65,8 +65,8 @@ pub(super) fn mode_of_controller(cluster: &ClusterState) -> (&'static str, Strin
     ("controller.quorum.voters", voters.collect::<Vec<_>>().join(","))
 }
 
-/// Where a local development cluster differs from production: replication factors limited by the broker count, fast
-/// failure detection, and the cores divided among the brokers.
+/// Where a local development cluster differs from production: replication factors limited by the
+/// broker count, fast failure detection, and the cores divided among the brokers.
 fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
     let replicas = brokers.min(3).to_string();
     let min_isr = if brokers >= 3 { "2" } else { "1" };
@@ -152,7 +152,8 @@ pub(super) fn render(server: &Server, properties: &Properties) -> String {
     text
 }
 
-/// Derives a new broker's properties file from the `text` of an existing one, preserving the user's edits.
+/// Derives a new broker's properties file from the `text` of an existing one, preserving the user's
+/// edits.
 pub(super) fn for_sibling(text: &str, server: &Server, secure: bool, data: &Path) -> String {
     let header = format!(
         "# {}, written by `janus brokers add`. Restart the server to apply changes.",

@@ -27,7 +27,8 @@ const DIAGNOSIS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long logins may fail: a broker that has just started may not know its users yet.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long to wait for the next partition to get a leader. After an unclean shutdown, the controller first compares logs.
+/// How long to wait for the next partition to get a leader. After an unclean shutdown, the
+/// controller first compares logs.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server that has exited.
@@ -40,8 +41,8 @@ pub(super) struct Ended {
 }
 
 impl LocalCluster {
-    /// Waits until all brokers see each other as unfenced and a topic can be created. Fails if a server exits, or after
-    /// a timeout.
+    /// Waits until all brokers see each other as unfenced and a topic can be created. Fails if a
+    /// server exits, or after a timeout.
     pub async fn wait_until_ready(&self) -> Result<()> {
         let state = self.state()?;
         let all: Vec<ServerId> = state.needed().map(|server| server.id).collect();
@@ -49,7 +50,8 @@ impl LocalCluster {
         wait_until_topics_can_be_created(&self.bootstrap_at(state.bootstrap())).await
     }
 
-    /// Waits until these servers are ready: brokers are unfenced, and controllers know the active controller.
+    /// Waits until these servers are ready: brokers are unfenced, and controllers know the active
+    /// controller.
     pub async fn wait_until_serving(&self, servers: &[ServerId]) -> Result<()> {
         self.wait_for_servers(servers, READY_TIMEOUT).await.map(drop)
     }
@@ -165,8 +167,9 @@ impl LocalCluster {
     }
 }
 
-/// Waits until a broker names a leader for every partition whose replicas are all on unfenced brokers. Other partitions
-/// may need a broker that is not being started. Returns false if the elections make no progress.
+/// Waits until a broker names a leader for every partition whose replicas are all on unfenced
+/// brokers. Other partitions may need a broker that is not being started. Returns false if the
+/// elections make no progress.
 async fn wait_for_leaders(
     endpoint: &str,
     credentials: &client::Credentials,
@@ -221,7 +224,8 @@ impl Probe {
         })
     }
 
-    /// Polls all pending servers concurrently and removes those that are ready. Returns a rejected login, if any.
+    /// Polls all pending servers concurrently and removes those that are ready. Returns a rejected
+    /// login, if any.
     async fn ask(&mut self) -> Option<ClientError> {
         let questions = std::mem::take(&mut self.waiting).into_iter();
         let questions = questions.map(|(id, (endpoint, connection))| {

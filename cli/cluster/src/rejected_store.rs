@@ -1,5 +1,5 @@
-//! Queries brokers that started while the metadata store is rejected. They have no metadata to serve, so an ordinary
-//! client cannot connect to them.
+//! Queries brokers that started while the metadata store is rejected. They have no metadata to
+//! serve, so an ordinary client cannot connect to them.
 
 use std::time::Duration;
 

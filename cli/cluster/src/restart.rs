@@ -11,8 +11,8 @@ use super::{LocalCluster, POLL_INTERVAL, zookeeper};
 use client::{Bootstrap, Client, Copies, WaitPolicy};
 
 impl LocalCluster {
-    /// Restarts a server gracefully and waits until it is ready. Returns false if the shutdown timed out and the server
-    /// was killed.
+    /// Restarts a server gracefully and waits until it is ready. Returns false if the shutdown
+    /// timed out and the server was killed.
     pub async fn restart(&self, id: ServerId) -> Result<bool> {
         self.check_configuration(id)?;
         let in_time = self.stop(id).await?;
@@ -21,7 +21,8 @@ impl LocalCluster {
         Ok(in_time)
     }
 
-    /// Validates `server.properties`, so that a restart does not stop a server that cannot start again.
+    /// Validates `server.properties`, so that a restart does not stop a server that cannot start
+    /// again.
     fn check_configuration(&self, id: ServerId) -> Result<()> {
         let role = match id.role {
             Role::Broker => config::Role::Broker,
@@ -35,8 +36,9 @@ impl LocalCluster {
         }
     }
 
-    /// Restarts the brokers one at a time, each once all ISRs are full. The controllers follow, the active one last so
-    /// that leadership moves only once, and then likewise the local ensemble, if it is in use.
+    /// Restarts the brokers one at a time, each once all ISRs are full. The controllers follow, the
+    /// active one last so that leadership moves only once, and then likewise the local ensemble, if
+    /// it is in use.
     pub async fn restart_all(
         &self,
         wait_policy: &WaitPolicy,
@@ -77,7 +79,8 @@ impl LocalCluster {
     }
 }
 
-/// Waits until all ISRs of a local or remote cluster are full. Times out only if the replicas stop catching up.
+/// Waits until all ISRs of a local or remote cluster are full. Times out only if the replicas stop
+/// catching up.
 pub async fn wait_until_in_sync(bootstrap: &Bootstrap, wait_policy: &WaitPolicy) -> Result<()> {
     let mut client = Client::connect_with(bootstrap, wait_policy.clone()).await?;
     let mut copies = Copies::new(wait_policy);

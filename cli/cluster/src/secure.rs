@@ -1,4 +1,5 @@
-//! The files that secure a cluster: a CA, certificates, an administrator, and the settings that use them.
+//! The files that secure a cluster: a CA, certificates, an administrator, and the settings that use
+//! them.
 
 use std::fs::{self, DirBuilder};
 use std::net::IpAddr;
@@ -60,7 +61,8 @@ pub fn administrator(files: Option<&SecurityFiles>) -> Result<Credentials> {
 }
 
 impl SecurityFiles {
-    /// Creates the files that are missing. The CA, passwords and edited settings are never replaced.
+    /// Creates the files that are missing. The CA, passwords and edited settings are never
+    /// replaced.
     pub fn create(directory: &Path, wanted: &Certificates<'_>) -> Result<Self> {
         wanted.hosts.iter().try_for_each(|host| check_host(host))?;
         let files = Self(std::path::absolute(directory).context("invalid output directory")?);

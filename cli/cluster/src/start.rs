@@ -20,7 +20,8 @@ use super::{BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, remove_folder, tail,
 use crate::Usage;
 use crate::format::{format_server, random_cluster_id};
 
-/// The options of `janus up`. `None` keeps an existing cluster's value, or uses the default for a new cluster.
+/// The options of `janus up`. `None` keeps an existing cluster's value, or uses the default for a
+/// new cluster.
 #[derive(Clone, Debug, Default)]
 pub struct UpOptions {
     /// A new cluster defaults to raft mode.
@@ -50,7 +51,8 @@ pub struct Started {
     pub servers: Vec<ServerId>,
     /// Whether the cluster was newly created.
     pub made: bool,
-    /// Notices for the user, such as different ports than requested, or settings that take effect later.
+    /// Notices for the user, such as different ports than requested, or settings that take effect
+    /// later.
     pub notes: Vec<String>,
     /// Reserves the ports until the servers have bound them.
     claims: Claims,
@@ -69,15 +71,16 @@ impl LocalCluster {
         };
         started.notes.extend(Environment::of(&state).notes);
         self.start_proxies(&state).await?;
-        // Start in dependency order (ZooKeeper, controllers, brokers), without waiting for readiness in between.
+        // Start in dependency order (ZooKeeper, controllers, brokers), without waiting for
+        // readiness in between.
         state.servers.sort_by_key(|server| server.id);
         let needed: Vec<ServerId> = state.needed().map(|server| server.id).collect();
         started.servers = self.spawn_missing(&mut state, &needed)?;
         Ok(started)
     }
 
-    /// Starts the servers in `ids` that are not running, and returns them. The state is saved after each start, so that
-    /// `janus down` finds the process even if a later start fails.
+    /// Starts the servers in `ids` that are not running, and returns them. The state is saved after
+    /// each start, so that `janus down` finds the process even if a later start fails.
     pub(super) fn spawn_missing(
         &self,
         state: &mut ClusterState,
@@ -105,8 +108,8 @@ impl LocalCluster {
 
     /// Waits until every server is ready, then releases the port claims.
     ///
-    /// A server that was being killed when [`LocalCluster::launch`] looked at it counted as running. It
-    /// is started when it has ended.
+    /// A server that was being killed when [`LocalCluster::launch`] looked at it counted as
+    /// running. It is started when it has ended.
     pub async fn wait_until_started(&self, started: &mut Started) -> Result<()> {
         while let Err(error) = self.wait_until_ready().await {
             match error.downcast_ref::<Ended>() {
@@ -174,7 +177,8 @@ impl LocalCluster {
         Ok((state, Started { servers: Vec::new(), made: true, notes, claims }))
     }
 
-    /// Writes the files of a new cluster's servers. The cluster exists only once `cluster.json` is written afterwards.
+    /// Writes the files of a new cluster's servers. The cluster exists only once `cluster.json` is
+    /// written afterwards.
     fn write_files(&self, state: &ClusterState, options: &UpOptions) -> Result<()> {
         let cluster_id = ClusterId::parse(&state.cluster_id).expect("it was made a moment ago");
         secure::keep(&self.data.join(SECRET_FILE), &secure::random_secret())?;
@@ -216,7 +220,8 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Checks that an existing cluster matches the options, and reclaims the ports of its stopped servers.
+    /// Checks that an existing cluster matches the options, and reclaims the ports of its stopped
+    /// servers.
     fn adopt(
         &self,
         mut state: ClusterState,

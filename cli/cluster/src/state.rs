@@ -1,7 +1,8 @@
 //! The state of a local cluster in `cluster.json`: identity, mode, servers, ports, processes.
 //!
 //! Several `janus` processes may act on one cluster (one stays in `up`, another kills a broker), so
-//! none of them keeps the state in memory: to change it, each takes the lock, reads, changes and writes.
+//! none of them keeps the state in memory: to change it, each takes the lock, reads, changes and
+//! writes.
 
 use std::collections::BTreeSet;
 use std::fmt;

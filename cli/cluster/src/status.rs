@@ -22,7 +22,8 @@ pub struct Status {
     pub uncompared: Vec<Unchecked>,
     /// Why servers reject the metadata store, and what to do. Also listed in `problems`.
     pub store_problem: Option<String>,
-    /// The progress of self-healing, or why it is waiting. `None` if it is disabled or no controller is active.
+    /// The progress of self-healing, or why it is waiting. `None` if it is disabled or no
+    /// controller is active.
     pub healing: Option<String>,
     /// A UUID in Kafka's 22-character base64 form.
     pub cluster_id: String,
@@ -30,7 +31,8 @@ pub struct Status {
     pub mode: Option<String>,
     /// Increases with every mode switch.
     pub generation: Option<u32>,
-    /// Feature levels and the build of each server. `None` unless the active controller reports them.
+    /// Feature levels and the build of each server. `None` unless the active controller reports
+    /// them.
     pub features: Option<Features>,
     /// `HOST:PORT,...` for clients.
     pub bootstrap: String,
@@ -102,7 +104,8 @@ pub struct BrokerStatus {
     pub leaders: usize,
     /// The number of replicas that it hosts, including leaders.
     pub replicas: usize,
-    /// The disk usage of its replicas. Like the fields below, `None` if the broker does not respond.
+    /// The disk usage of its replicas. Like the fields below, `None` if the broker does not
+    /// respond.
     pub size_bytes: Option<u64>,
     /// The free space on its fullest disk.
     pub free_bytes: Option<u64>,
@@ -175,7 +178,8 @@ pub enum ControllerRole {
     Active,
     /// Running, and able to take over from the active controller.
     Standby,
-    /// Running without a vote: it was never added as a voter, or its directory ID is not the voter's.
+    /// Running without a vote: it was never added as a voter, or its directory ID is not the
+    /// voter's.
     Observer,
     /// It has no process, or does not respond.
     Down,

@@ -36,8 +36,8 @@ impl LocalCluster {
         kill(id, &process).await
     }
 
-    /// Sends SIGTERM, which starts a broker's controlled shutdown. Returns false if the server timed out and was
-    /// killed.
+    /// Sends SIGTERM, which starts a broker's controlled shutdown. Returns false if the server
+    /// timed out and was killed.
     pub async fn stop(&self, id: ServerId) -> Result<bool> {
         let process = self.running(id)?;
         terminate(id, &process, shutdown_timeout(&self.state()?)).await
@@ -53,7 +53,8 @@ impl LocalCluster {
         self.running(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
     }
 
-    /// Stops all servers gracefully. Brokers go first, because controlled shutdown needs the controllers.
+    /// Stops all servers gracefully. Brokers go first, because controlled shutdown needs the
+    /// controllers.
     pub async fn down(&self) -> Result<Stopped> {
         self.down_except(&[]).await
     }
@@ -85,7 +86,8 @@ impl LocalCluster {
         Ok(stopped)
     }
 
-    /// Deletes the files that `up` created, and the directory if it is then empty. The cluster must be down.
+    /// Deletes the files that `up` created, and the directory if it is then empty. The cluster must
+    /// be down.
     pub async fn wipe(&self) -> Result<()> {
         if self.state_if_any()?.is_none() {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Live mode switches of a local cluster: starts an ensemble if needed, and tracks the current mode.
+//! Live mode switches of a local cluster: starts an ensemble if needed, and tracks the current
+//! mode.
 
 use std::fs;
 use std::path::Path;
@@ -19,8 +20,8 @@ use super::{LocalCluster, find_binaries, ports, properties, zookeeper};
 const SERVERS: i32 = 3;
 
 impl LocalCluster {
-    /// Starts the local ensemble, creating it if needed. Returns its connect string once every server is a leader or a
-    /// follower.
+    /// Starts the local ensemble, creating it if needed. Returns its connect string once every
+    /// server is a leader or a follower.
     pub async fn start_ensemble(&self) -> Result<String> {
         let _lock = lock(&self.data).await?;
         let mut state = self.state()?;
@@ -43,7 +44,8 @@ impl LocalCluster {
         Ok(state.own_zookeeper_connect())
     }
 
-    /// Runs `janus mode switch` as a separate process, so that it can be killed like a server. `limit` is its timeout.
+    /// Runs `janus mode switch` as a separate process, so that it can be killed like a server.
+    /// `limit` is its timeout.
     pub async fn switch_mode(&self, to: Mode, limit: Duration) -> Result<SwitchEnded> {
         let command = find_binaries()?.join("janus");
         let mut switch = Command::new(&command);
@@ -73,8 +75,8 @@ impl LocalCluster {
         }))
     }
 
-    /// Finds lines in the controllers' properties files that configure the mode from before a switch. The servers
-    /// ignore them, but they mislead operators. With `write`, replaces them.
+    /// Finds lines in the controllers' properties files that configure the mode from before a
+    /// switch. The servers ignore them, but they mislead operators. With `write`, replaces them.
     pub fn outdated_lines(&self, write: bool) -> Result<Vec<OutdatedLine>> {
         let state = self.state()?;
         let old = match state.mode {
@@ -125,8 +127,8 @@ pub struct OutdatedLine {
 }
 
 impl ClusterState {
-    /// Updates the mode from the controllers' store hints, because any `janus` process may have switched it since the
-    /// cluster was created.
+    /// Updates the mode from the controllers' store hints, because any `janus` process may have
+    /// switched it since the cluster was created.
     pub(super) fn follow_controllers(&mut self, data: &Path) {
         let hints = self.hints(data).filter_map(|(_, hint)| hint);
         let Some(newest) = hints.max_by_key(|hint| hint.generation) else { return };
@@ -142,7 +144,8 @@ impl ClusterState {
         self.prepares_ensemble = matches!(newest.target, Some(Store::ZooKeeper { .. }));
     }
 
-    /// Each controller's store hint from `coordination.json`. `None` if it has never recorded a switch.
+    /// Each controller's store hint from `coordination.json`. `None` if it has never recorded a
+    /// switch.
     fn hints(&self, data: &Path) -> impl Iterator<Item = (ServerId, Option<Hint>)> {
         self.of_role(Role::Controller).map(|server| {
             let path = server.id.folder(data).join("data").join("coordination.json");

@@ -1,7 +1,7 @@
 //! The cluster metadata that `janus status` shows, from the most authoritative server available.
 //!
-//! The active controller serves it to tools that have the cluster secret. Otherwise, and for Apache Kafka, it comes
-//! from the brokers' metadata caches.
+//! The active controller serves it to tools that have the cluster secret. Otherwise, and for Apache
+//! Kafka, it comes from the brokers' metadata caches.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -58,11 +58,13 @@ pub(super) struct PartitionView {
     pub isr: Vec<i32>,
     /// The replicas that are offline although their broker is not fenced.
     pub offline_logs: Vec<i32>,
-    /// The fenced brokers that unclean recovery waits for without a timeout. Brokers do not report them.
+    /// The fenced brokers that unclean recovery waits for without a timeout. Brokers do not report
+    /// them.
     pub awaited: Vec<i32>,
 }
 
-/// A voter counts as unresponsive after this long. A healthy one responds several times per election timeout.
+/// A voter counts as unresponsive after this long. A healthy one responds several times per
+/// election timeout.
 const SILENCE_MS: i64 = 5_000;
 
 /// The quorum of controllers, as a broker or a controller describes it.
@@ -233,7 +235,8 @@ impl View {
     }
 }
 
-/// The brokers, including fenced ones if the broker can list them. `None` if it does not serve DescribeCluster.
+/// The brokers, including fenced ones if the broker can list them. `None` if it does not serve
+/// DescribeCluster.
 pub(super) async fn describe_cluster(
     connection: &mut Connection,
 ) -> Result<Option<DescribeClusterResponse>, ClientError> {
@@ -254,8 +257,9 @@ fn known(value: i64) -> Option<i64> {
     Some(value).filter(|value| *value >= 0)
 }
 
-/// Which voters are unresponsive, given the time of each one's last contact with the active controller. -1 means no
-/// contact since the election. If all are -1, as in ZooKeeper mode, nothing is known.
+/// Which voters are unresponsive, given the time of each one's last contact with the active
+/// controller. -1 means no contact since the election. If all are -1, as in ZooKeeper mode, nothing
+/// is known.
 fn silent(heard_ms: &[i64]) -> Vec<bool> {
     let now_ms = heard_ms.iter().copied().max().unwrap_or(-1);
     heard_ms.iter().map(|heard_ms| now_ms >= 0 && now_ms - heard_ms > SILENCE_MS).collect()
@@ -279,7 +283,8 @@ impl QuorumView {
         Ok(response.ok().as_ref().and_then(Self::of))
     }
 
-    /// Whether the active controller reports when it last heard from the voters, as a raft leader does.
+    /// Whether the active controller reports when it last heard from the voters, as a raft leader
+    /// does.
     pub(super) fn has_fetch_times(&self) -> bool {
         self.controllers.values().any(|it| it.last_fetch_timestamp_ms.is_some())
     }

@@ -14,14 +14,16 @@ use super::java::{LOGGING, Search, ZooKeeper};
 use super::secure::ZOOKEEPER_JAAS;
 use super::state::{ClusterState, Role, Server, ServerId, zookeeper_ports};
 
-/// Serial GC, a small initial heap and only the C1 compiler, so that a development ensemble starts in a second or two.
-/// The maximum heap is that of ZooKeeper's own scripts: the metadata of 100,000 partitions does not fit into 256 MB.
+/// Serial GC, a small initial heap and only the C1 compiler, so that a development ensemble starts
+/// in a second or two. The maximum heap is that of ZooKeeper's own scripts: the metadata of 100,000
+/// partitions does not fit into 256 MB.
 const JVM: [&str; 7] = [
     "-Xms64m",
     "-Xmx1000m",
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
-    // Caps the backoff between election notifications, so that a leader is elected quickly after an outage.
+    // Caps the backoff between election notifications, so that a leader is elected quickly after an
+    // outage.
     "-Dzookeeper.fastleader.maxNotificationInterval=400",
     "-Dorg.slf4j.simpleLogger.showDateTime=true",
     "-Dorg.slf4j.simpleLogger.dateTimeFormat=[yyyy-MM-dd HH:mm:ss,SSS]",

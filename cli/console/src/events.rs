@@ -1,7 +1,7 @@
 //! The console's event list, which merges recorded events with the changes that polling finds.
 //!
-//! A recorded event has the exact time and the cause, but is lost if its controller fails before the
-//! next read. So a polled change is listed until the matching recorded event arrives.
+//! A recorded event has the exact time and the cause, but is lost if its controller fails before
+//! the next read. So a polled change is listed until the matching recorded event arrives.
 
 use std::collections::VecDeque;
 

@@ -9,7 +9,8 @@ const READ_WINDOW_MS: u64 = 10_000;
 /// The window over which lag growth is measured.
 const TREND_WINDOW_MS: u64 = 20_000;
 const HISTORY_MS: u64 = 120_000;
-/// Records per second of a busy partition. In a slower one, the usual pause between records would count as outage.
+/// Records per second of a busy partition. In a slower one, the usual pause between records would
+/// count as outage.
 const BUSY_RATE: u64 = 10;
 
 /// The produce rate of one topic.
@@ -103,7 +104,8 @@ impl Progress {
             self.passed += u64::try_from(offset - before).unwrap_or(0);
         }
         let behind = |(partition, offset): (&i32, &i64)| Some(flow.end(*partition)? - offset);
-        // End offsets and committed offsets are sampled at different times, so the lag can appear negative.
+        // End offsets and committed offsets are sampled at different times, so the lag can appear
+        // negative.
         let lag = committed.iter().filter_map(behind).map(|it| it.max(0)).sum();
         self.committed = committed;
         self.moments.push_back(Moment { at_ms: now_ms, passed: self.passed, lag });
@@ -137,7 +139,8 @@ impl Progress {
     fn over(&self, window_ms: u64, change: impl Fn(&Moment, &Moment) -> f32) -> Option<f32> {
         let now = self.moments.back()?;
         let mut earlier = self.moments.iter().filter(|it| it.at_ms < now.at_ms);
-        // Large clusters are polled less often. If the window has no earlier sample, use an older one.
+        // Large clusters are polled less often. If the window has no earlier sample, use an older
+        // one.
         let last = earlier.clone().next_back();
         let then = earlier.find(|it| it.at_ms + window_ms >= now.at_ms).or(last)?;
         let seconds = (now.at_ms - then.at_ms) as f32 / 1000.0;

@@ -1,4 +1,5 @@
-//! Accepts only requests from the console's own page, and rejects those from other sites in the same browser.
+//! Accepts only requests from the console's own page, and rejects those from other sites in the
+//! same browser.
 //!
 //! Remote visitors, and all visitors of a secured cluster, need the token that the command printed.
 

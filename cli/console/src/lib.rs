@@ -7,12 +7,13 @@
 //!               cost)             is wrong)
 //! ```
 //!
-//! Read `layout` and `watch` first: they use no clock and do no IO. `flow` computes rates, `outage` tracks failovers,
-//! `headline` summarizes health, and `view` builds the displayed data. `observe` polls the brokers through `links`.
-//! `serve` is the HTTP server and `guard` its access control; `top` renders to a terminal.
+//! Read `layout` and `watch` first: they use no clock and do no IO. `flow` computes rates, `outage`
+//! tracks failovers, `headline` summarizes health, and `view` builds the displayed data. `observe`
+//! polls the brokers through `links`. `serve` is the HTTP server and `guard` its access control;
+//! `top` renders to a terminal.
 //!
-//! `ask` handles the requests of a page, with `broker`, `settings` and `lists`. `read` finds records, `change`
-//! modifies the cluster, `mode` switches the mode.
+//! `ask` handles the requests of a page, with `broker`, `settings` and `lists`. `read` finds
+//! records, `change` modifies the cluster, `mode` switches the mode.
 //!
 //! Values that a cluster does not report are omitted, never guessed.
 

@@ -48,8 +48,8 @@ impl Link {
         Ok(answer)
     }
 
-    /// Takes the connection out of the link. A cancelled request thus drops it, and the next request cannot read a
-    /// stale response.
+    /// Takes the connection out of the link. A cancelled request thus drops it, and the next
+    /// request cannot read a stale response.
     pub(crate) async fn take(&mut self) -> Result<Connection, ClientError> {
         match self.connection.take() {
             Some(connection) => Ok(connection),
@@ -137,8 +137,8 @@ impl AnyLink {
         self.links.sort_by_key(|link| layout.brokers.values().all(|it| it.address != link.address));
     }
 
-    /// Returns the first response. The broker that sent it is tried first next time, so a hung broker delays only one
-    /// request.
+    /// Returns the first response. The broker that sent it is tried first next time, so a hung
+    /// broker delays only one request.
     pub(crate) async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         let mut refusals = Vec::new();
         let mut rest = self.links.iter_mut().enumerate();

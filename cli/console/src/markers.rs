@@ -12,8 +12,8 @@ use crate::watch::{Committed, Watch};
 pub(crate) struct Markers(BTreeMap<Backlog, Option<i64>>);
 
 impl Markers {
-    /// Advances committed offsets by the known markers. Returns, by leader, the backlogs to count: only those that have
-    /// lasted a round, so that active groups cause no fetches.
+    /// Advances committed offsets by the known markers. Returns, by leader, the backlogs to count:
+    /// only those that have lasted a round, so that active groups cause no fetches.
     pub(crate) fn skip(
         &mut self,
         groups: &mut BTreeMap<String, Committed>,

@@ -1,7 +1,7 @@
 //! Polls a cluster and feeds the responses to the `Watch`.
 //!
-//! To bound the load, each poller backs off for a multiple of its last response time. A large cluster is thus polled
-//! less often. During a failover, polling speeds up for a few seconds.
+//! To bound the load, each poller backs off for a multiple of its last response time. A large
+//! cluster is thus polled less often. During a failover, polling speeds up for a few seconds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,8 +30,8 @@ use crate::watch::{Committed, Ends, Observation, Switching, Watch};
 
 /// The request timeout. A paused broker never responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The backoff between polls, as a multiple of the last response time. Up to `POLL_BACKOFF_MAX`, this limits each poller to
-/// half a percent of one broker core.
+/// The backoff between polls, as a multiple of the last response time. Up to `POLL_BACKOFF_MAX`,
+/// this limits each poller to half a percent of one broker core.
 const BACKOFF_FACTOR: u32 = 200;
 const POLL_BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// The minimum interval between views. Without events, one is published every second.
@@ -42,14 +42,16 @@ const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between connection attempts to a broker that is down.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// A secured listener reports a connection that is silent for `janus.handshake.timeout.ms` as a failed login.
+/// A secured listener reports a connection that is silent for `janus.handshake.timeout.ms` as a
+/// failed login.
 const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// The backoff for a cluster that does not serve events to this user.
 const EVENTS_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of groups monitored per coordinator.
 const GROUPS_MAX: usize = 500;
-/// A health check reads all metadata, so the pause between two checks grows with it: 10 s at 100,000 partitions.
+/// A health check reads all metadata, so the pause between two checks grows with it: 10 s at
+/// 100,000 partitions.
 const HEALTH_BACKOFF_PER_PARTITION: Duration = Duration::from_micros(100);
 
 /// Watches one cluster.
@@ -307,7 +309,8 @@ impl Observer {
             links.follow(&layout);
             let all = links.brokers.values_mut().map(|link| groups(link, &layout));
             let found: Vec<_> = join_all(all).await;
-            // Keep the previous result if a coordinator did not respond, because its groups would be missing.
+            // Keep the previous result if a coordinator did not respond, because its groups would
+            // be missing.
             if !found.is_empty() && found.iter().all(Result::is_ok) {
                 let mut groups = found.into_iter().flatten().flatten().collect();
                 let unknown = markers.skip(&mut groups, &self.known());
@@ -375,7 +378,8 @@ async fn probe_broker(observer: Arc<Observer>, id: i32, address: String) {
     }
 }
 
-/// Sends ListOffsets to all leaders concurrently. Omits the partitions of leaders that do not respond.
+/// Sends ListOffsets to all leaders concurrently. Omits the partitions of leaders that do not
+/// respond.
 pub(crate) async fn ends(
     links: &mut Links,
     partitions: impl Iterator<Item = (i32, TopicPartition)>,

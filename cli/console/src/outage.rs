@@ -1,7 +1,7 @@
 //! Tracks the steps of a broker failover, as a client observes them.
 //!
-//! Only observed steps are reported. Writes count as resumed once every previously busy partition has new records. If
-//! no partition was busy, that step is omitted.
+//! Only observed steps are reported. Writes count as resumed once every previously busy partition
+//! has new records. If no partition was busy, that step is omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,8 @@ pub(crate) struct Outage {
     pub at_ms: u64,
     /// The partitions that it led.
     pub led: BTreeSet<TopicPartition>,
-    /// Previously busy partitions without new records yet, each with its first end offset under the new leader.
+    /// Previously busy partitions without new records yet, each with its first end offset under the
+    /// new leader.
     waiting: BTreeMap<TopicPartition, Option<i64>>,
     pub new_leaders_ms: Option<u64>,
     pub written_ms: Option<u64>,
@@ -99,7 +100,8 @@ impl Outage {
             let place = (topic.clone(), *partition);
             let Some(first) = self.waiting.get_mut(&place) else { continue };
             match *first {
-                // The first sample is only a baseline, because it includes records from before the failure.
+                // The first sample is only a baseline, because it includes records from before the
+                // failure.
                 None => *first = Some(*offset),
                 Some(seen) if *offset > seen => drop(self.waiting.remove(&place)),
                 Some(_) => {}

@@ -1,7 +1,9 @@
-//! Browses a topic's records: the newest, the oldest, from an offset or time, or those that contain a text.
+//! Browses a topic's records: the newest, the oldest, from an offset or time, or those that contain
+//! a text.
 //!
-//! Each round reads one offset window of every partition, so that records can be merged by timestamp and a search of
-//! millions of records streams its results. Reading stops when the receiver is dropped.
+//! Each round reads one offset window of every partition, so that records can be merged by
+//! timestamp and a search of millions of records streams its results. Reading stops when the
+//! receiver is dropped.
 
 mod source;
 
@@ -25,7 +27,8 @@ use crate::observe::{Observer, visible_ends};
 
 /// The request timeout. A Fetch response may be megabytes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Offsets per partition in one round of a search: few enough to cancel promptly, enough for throughput.
+/// Offsets per partition in one round of a search: few enough to cancel promptly, enough for
+/// throughput.
 const SEARCH_WINDOW: i64 = 50_000;
 const SHOWN_MAX: usize = 1_000;
 /// Values in a list are truncated to this size. A request for a single record returns all of it.
@@ -248,8 +251,9 @@ pub(crate) async fn read_one(
     })
 }
 
-/// Sorts by timestamp across partitions, but by offset within each, whatever timestamps the producers set. Any prefix
-/// of the result then has no gaps in a partition, so that the next read can resume after it.
+/// Sorts by timestamp across partitions, but by offset within each, whatever timestamps the
+/// producers set. Any prefix of the result then has no gaps in a partition, so that the next read
+/// can resume after it.
 fn in_time(found: &mut [Shown], backwards: bool) {
     found.sort_by_key(|it| (it.partition, it.offset));
     if backwards {

@@ -1,6 +1,7 @@
 //! Turns the active controller's recorded events into entries of the event list.
 //!
-//! Polling the metadata misses an outage that ends between two polls. The recorder keeps it, with its time and cause.
+//! Polling the metadata misses an outage that ends between two polls. The recorder keeps it, with
+//! its time and cause.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -86,7 +86,8 @@ impl Screen {
         lines.join("\n") + "\n"
     }
 
-    /// Truncates a line to the screen width. Replaces control characters, because names are untrusted.
+    /// Truncates a line to the screen width. Replaces control characters, because names are
+    /// untrusted.
     fn paint(&self, line: &str, code: &str) -> String {
         let plain = line.chars().map(|it| if it.is_control() { '?' } else { it });
         let cut: String = plain.take(self.columns).collect();

@@ -1,4 +1,5 @@
-//! What is shown of a cluster at one moment: plain data, of a bounded size, for the page and the terminal.
+//! What is shown of a cluster at one moment: plain data, of a bounded size, for the page and the
+//! terminal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ pub struct View {
     pub cluster_id: Option<String>,
     /// What is wrong, the worst first; never empty.
     pub headlines: Vec<Headline>,
-    /// The document of `janus status`, from which the headlines are derived. `None` until a check has succeeded.
+    /// The document of `janus status`, from which the headlines are derived. `None` until a check
+    /// has succeeded.
     pub status: Option<Arc<Status>>,
     /// Whether a health check has ended, with a status or with an error.
     #[serde(skip)]
@@ -103,8 +105,8 @@ pub struct BrokerRow {
     pub free_bytes: Option<u64>,
 }
 
-/// One letter per partition and broker: `L` leader, `N` new leader since the last failover, `F` in-sync follower, `B`
-/// behind (out of sync), `G` gone (its broker is down), `.` no replica.
+/// One letter per partition and broker: `L` leader, `N` new leader since the last failover, `F`
+/// in-sync follower, `B` behind (out of sync), `G` gone (its broker is down), `.` no replica.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Map {
     /// The broker that each letter position refers to.
@@ -304,8 +306,8 @@ impl Watch {
         names
     }
 
-    /// The topics whose names contain `find`, in a stable order. If there are too many, prefers those with offline
-    /// partitions, then the busiest.
+    /// The topics whose names contain `find`, in a stable order. If there are too many, prefers
+    /// those with offline partitions, then the busiest.
     pub(crate) fn topic_rows(&self, find: &str) -> Vec<TopicRow> {
         let mut names = self.topics_in_order();
         names.retain(|name| name.contains(find));
@@ -393,7 +395,8 @@ impl Watch {
         self.groups.iter().map(summary).collect()
     }
 
-    /// A group's consume rate and lag growth over all its topics. `None` until there are enough samples.
+    /// A group's consume rate and lag growth over all its topics. `None` until there are enough
+    /// samples.
     pub(crate) fn pace_of(&self, group: &str) -> Option<Pace> {
         let topics = || self.groups.get(group).into_iter().flat_map(|it| it.topics.values());
         let growth = topics().filter_map(Progress::growth).reduce(|one, other| one + other)?;

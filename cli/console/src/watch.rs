@@ -1,4 +1,5 @@
-//! The console's model of a cluster and its recent events. It is fed observations and reads no clock.
+//! The console's model of a cluster and its recent events. It is fed observations and reads no
+//! clock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::recorded::Recorded;
 
 /// How long an outage stays visible after it has ended.
 const REMEMBERED_MS: u64 = 60_000;
-/// Leadership that a broker lost this shortly before it went down counts towards the same outage: the metadata may show
-/// new leaders before the broker's port refuses connections.
+/// Leadership that a broker lost this shortly before it went down counts towards the same outage:
+/// the metadata may show new leaders before the broker's port refuses connections.
 const SAME_REASON_MS: u64 = 10_000;
 
 /// Partition end offsets by topic.
@@ -68,7 +69,8 @@ pub struct ControllerState {
     pub controller: Option<i32>,
     /// The controller epoch.
     pub epoch: Option<i64>,
-    /// Whether the cluster reports its active controller. Only then does `None` mean that there is none.
+    /// Whether the cluster reports its active controller. Only then does `None` mean that there is
+    /// none.
     #[serde(skip)]
     pub is_told: bool,
 }

@@ -1,8 +1,8 @@
 //! Runs the shop demo against any Kafka cluster, without `janus`.
 //!
-//! `cargo run -p demo --example shop -- localhost:9092 20 [SECOND:COMMAND]...` runs for 20 seconds, and at each SECOND
-//! runs the shell COMMAND as a fault, such as `5:docker kill broker-1`. If the second argument is a file, it is
-//! replayed to its end instead.
+//! `cargo run -p demo --example shop -- localhost:9092 20 [SECOND:COMMAND]...` runs for 20 seconds,
+//! and at each SECOND runs the shell COMMAND as a fault, such as `5:docker kill broker-1`. If the
+//! second argument is a file, it is replayed to its end instead.
 
 use std::path::Path;
 

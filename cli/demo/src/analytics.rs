@@ -1,7 +1,7 @@
 //! Live analytics: event counts, revenue, and the conversion funnel.
 //!
-//! The events of one visit arrive on three topics in any order, so nothing here depends on ordering: each visit
-//! accumulates its events, and cart abandonment is evaluated at query time.
+//! The events of one visit arrive on three topics in any order, so nothing here depends on
+//! ordering: each visit accumulates its events, and cart abandonment is evaluated at query time.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -13,7 +13,8 @@ use crate::event::{Action, Event};
 /// A cart without a purchase counts as abandoned after half an hour of event time.
 const ABANDONED_AFTER_MS: i64 = 30 * 60 * 1000;
 
-/// The maximum number of visits in memory. Beyond it, the oldest are added to the totals and evicted.
+/// The maximum number of visits in memory. Beyond it, the oldest are added to the totals and
+/// evicted.
 const VISITS_MAX: usize = 100_000;
 
 const PRODUCTS_MAX: usize = 50_000;

@@ -39,9 +39,11 @@ impl Topic {
 /// Something a customer did.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// The event time in milliseconds since 1970. The shop's simulated clock may run faster than real time.
+    /// The event time in milliseconds since 1970. The shop's simulated clock may run faster than
+    /// real time.
     pub time_ms: i64,
-    /// The customer ID. It is also the record key, which keeps a customer's events in order within a topic.
+    /// The customer ID. It is also the record key, which keeps a customer's events in order within
+    /// a topic.
     pub customer: String,
     /// The ID of the visit, if the input has sessions.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -44,7 +44,8 @@ pub(crate) enum FaultEvent {
 /// How often the stop flag is checked while waiting for the next fault.
 const STOP_CHECK: Duration = Duration::from_millis(100);
 
-/// Runs the faults in order. Each starts a new phase of the write gap measurement just before it begins.
+/// Runs the faults in order. Each starts a new phase of the write gap measurement just before it
+/// begins.
 ///
 /// Faults that are not yet due when the run ends are skipped.
 pub(crate) async fn run_faults(

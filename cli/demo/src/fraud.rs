@@ -1,8 +1,9 @@
 //! Fraud detection: one purchase at a time, from what the customer did before, without labels.
 //!
-//! Each signal (`Trace`) adds to a score, and a purchase above a threshold is flagged. The weights and the threshold
-//! are heuristics based on typical fraud patterns; nothing was fitted to the shop's labels, which the detector never
-//! sees. Flagged purchases do not update the customer's profile.
+//! Each signal (`Trace`) adds to a score, and a purchase above a threshold is flagged. The weights
+//! and the threshold are heuristics based on typical fraud patterns; nothing was fitted to the
+//! shop's labels, which the detector never sees. Flagged purchases do not update the customer's
+//! profile.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
@@ -108,7 +109,8 @@ impl Amounts {
         self.squares += before * (logarithm - self.mean);
     }
 
-    /// Mean and standard deviation, shrunk towards the shop-wide values while there are few samples.
+    /// Mean and standard deviation, shrunk towards the shop-wide values while there are few
+    /// samples.
     fn habit(&self, shop: &Amounts) -> (f64, f64) {
         let own = f64::from(self.count);
         let weight = own + PRIOR_PURCHASES;

@@ -1,7 +1,7 @@
 //! One consumer group, whose members feed a shared event processor (the core) that does no IO.
 //!
-//! Records may be redelivered after a rebalance, and the core must not count them twice. The group therefore tracks the
-//! processed offset of each partition, and counts redeliveries separately.
+//! Records may be redelivered after a rebalance, and the core must not count them twice. The group
+//! therefore tracks the processed offset of each partition, and counts redeliveries separately.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +25,8 @@ use crate::ledger::{Ledger, RecordPosition};
 /// Members of each group.
 const MEMBERS: usize = 2;
 
-/// Processes one event, given its position in the log and the second of the run in which it arrived.
+/// Processes one event, given its position in the log and the second of the run in which it
+/// arrived.
 type Observe<C> = fn(&mut C, &Published, RecordPosition, u64);
 
 /// How the three groups connect.

@@ -96,7 +96,8 @@ impl Groups {
         })
     }
 
-    /// Waits until all partitions are assigned in every group, so that the display has data from the start.
+    /// Waits until all partitions are assigned in every group, so that the display has data from
+    /// the start.
     ///
     /// A group that joins later misses nothing, because it reads from the beginning.
     pub(crate) async fn wait_until_joined(&self, partitions: &Partitions) {

@@ -1,7 +1,9 @@
-//! Records the acknowledged offset of every event, and compares it with the log at the end of the run.
+//! Records the acknowledged offset of every event, and compares it with the log at the end of the
+//! run.
 //!
-//! An event is lost if it was acknowledged but the verifying read did not find it in a fully read partition. It is
-//! duplicated if it is at two offsets of the log. Redelivery to a group is not a duplicate.
+//! An event is lost if it was acknowledged but the verifying read did not find it in a fully read
+//! partition. It is duplicated if it is at two offsets of the log. Redelivery to a group is not a
+//! duplicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -221,7 +223,8 @@ mod tests {
         RecordPosition { topic: Topic::Clicks, partition, offset }
     }
 
-    /// Three events acknowledged at offsets 0, 1 and 2 of one partition, and one with an unknown outcome.
+    /// Three events acknowledged at offsets 0, 1 and 2 of one partition, and one with an unknown
+    /// outcome.
     fn ledger() -> Ledger {
         let mut ledger = Ledger::default();
         for offset in 0..3 {

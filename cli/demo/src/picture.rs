@@ -60,7 +60,8 @@ pub struct FraudNow {
     pub alerts: Vec<String>,
 }
 
-/// Takes a snapshot of all groups. `labels` has the frauds by sequence number, if the input is labelled.
+/// Takes a snapshot of all groups. `labels` has the frauds by sequence number, if the input is
+/// labelled.
 pub(crate) fn draw(
     groups: &Groups,
     ledger: &Mutex<Ledger>,

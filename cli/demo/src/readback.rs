@@ -1,7 +1,7 @@
 //! Counts the acknowledged events that consumers have read during the run, for the web page.
 //!
-//! An event counts as lost if a consumer passed its acknowledged offset without receiving it. The verdict does not use
-//! these counts: it comes from the final verifying read of every partition.
+//! An event counts as lost if a consumer passed its acknowledged offset without receiving it. The
+//! verdict does not use these counts: it comes from the final verifying read of every partition.
 
 use std::collections::{BTreeSet, HashMap};
 

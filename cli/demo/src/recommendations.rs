@@ -158,7 +158,8 @@ impl Recommendations {
 
     /// The final report.
     pub fn report(&self) -> RecommendationsReport {
-        // Rank by standard deviations above the expected count, because lift alone favours rare pairs.
+        // Rank by standard deviations above the expected count, because lift alone favours rare
+        // pairs.
         let mut pairs: Vec<(f64, Pair)> = self
             .supported()
             .map(|((one, other), together)| {

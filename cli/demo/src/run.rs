@@ -57,8 +57,8 @@ const TOPIC_LIMIT_MIN: Duration = Duration::from_secs(10);
 pub struct Options {
     /// `HOST:PORT,...` of any Kafka cluster.
     pub bootstrap: Bootstrap,
-    /// How long events are published, or longer until the last fault is done; None for until cancelled, or
-    /// the end of the file.
+    /// How long events are published, or longer until the last fault is done; None for until
+    /// cancelled, or the end of the file.
     pub seconds: Option<u64>,
     /// A file to replay instead of generating shoppers; see [`input::inspect`].
     pub input: Option<input::Plan>,
@@ -76,8 +76,8 @@ pub struct Options {
 
 /// Runs the workload and the faults, verifies the logs, and returns the report.
 ///
-/// Fails only if the run cannot be carried out, for example because the cluster is unreachable or a topic cannot be
-/// created. Later failures are in the report.
+/// Fails only if the run cannot be carried out, for example because the cluster is unreachable or a
+/// topic cannot be created. Later failures are in the report.
 pub async fn run(
     options: Options,
     faults: Vec<FaultAction>,

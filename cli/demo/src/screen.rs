@@ -121,7 +121,8 @@ impl fmt::Display for Snapshot {
 /// Prints progress events. On a terminal, each per-second line overwrites the previous one.
 pub struct Screen<W> {
     out: W,
-    /// The terminal width. `None` if the output is not a terminal, in which case no line is overwritten.
+    /// The terminal width. `None` if the output is not a terminal, in which case no line is
+    /// overwritten.
     columns: Option<usize>,
     line_open: bool,
 }
@@ -132,7 +133,8 @@ impl<W: Write> Screen<W> {
         Screen { out, columns, line_open: false }
     }
 
-    /// Prints a progress event. Write errors are ignored, so that a closed output does not stop the run.
+    /// Prints a progress event. Write errors are ignored, so that a closed output does not stop the
+    /// run.
     pub fn show(&mut self, moment: &Moment) {
         let _ = self.try_show(moment);
     }

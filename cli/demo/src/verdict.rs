@@ -183,7 +183,8 @@ impl Evidence<'_> {
         let Some(labels) = self.labels else { return report };
         let flagged_set: HashSet<u64> = self.flagged.sequences.iter().copied().collect();
         let hits = flagged_set.iter().filter(|sequence| labels.contains_key(sequence)).count();
-        // Recall counts only acknowledged events, because the detector may never have received the others.
+        // Recall counts only acknowledged events, because the detector may never have received the
+        // others.
         let mut by_pattern: BTreeMap<Pattern, (u64, u64)> = BTreeMap::new();
         for (sequence, pattern) in labels {
             if (self.is_acknowledged)(*sequence) {

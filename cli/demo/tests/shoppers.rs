@@ -1,4 +1,5 @@
-//! Tests of the generated shoppers and the accuracy of the three event processors, without a cluster.
+//! Tests of the generated shoppers and the accuracy of the three event processors, without a
+//! cluster.
 
 use std::collections::{BTreeMap, HashMap};
 

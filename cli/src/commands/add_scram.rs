@@ -1,5 +1,5 @@
-//! The argument of `janus format --add-scram`, in the syntax of `kafka-storage`. Errors never quote it, because it
-//! may contain a password.
+//! The argument of `janus format --add-scram`, in the syntax of `kafka-storage`. Errors never quote
+//! it, because it may contain a password.
 
 use std::collections::BTreeMap;
 

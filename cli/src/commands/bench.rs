@@ -1,4 +1,5 @@
-//! `janus bench`: compares Janus with Apache Kafka, or one Janus mode with the other, on this machine.
+//! `janus bench`: compares Janus with Apache Kafka, or one Janus mode with the other, on this
+//! machine.
 
 use std::path::{Path, PathBuf};
 

@@ -146,7 +146,8 @@ impl Drain {
         let mut layout = client.layout(None).await?;
         inspect(&output, &mut client, &mut layout).await;
         let plan = layout.plan_drain(self.id)?;
-        // A mistyped ID must not look like a successful drain: the intended broker still has its replicas.
+        // A mistyped ID must not look like a successful drain: the intended broker still has its
+        // replicas.
         if plan.is_empty() && status::fetch(common).await?.brokers.iter().all(|it| it.id != self.id)
         {
             bail!("broker {} does not exist; run `janus brokers list` to list brokers", self.id);

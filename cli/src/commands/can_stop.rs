@@ -71,7 +71,8 @@ impl CanStop {
     }
 }
 
-/// Checks until the server can stop, waiting cannot help, or the timeout expires. Returns the last check.
+/// Checks until the server can stop, waiting cannot help, or the timeout expires. Returns the last
+/// check.
 pub(super) async fn wait(
     probe: &mut Probe,
     server: ServerId,

@@ -1,4 +1,5 @@
-//! `janus completions` and `janus man`: generates shell completions and man pages from the argument definitions.
+//! `janus completions` and `janus man`: generates shell completions and man pages from the argument
+//! definitions.
 
 use std::path::PathBuf;
 

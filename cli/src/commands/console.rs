@@ -97,7 +97,8 @@ pub(crate) async fn bind_default_port(credentials: &client::Credentials) -> Resu
 async fn observe(common: &Common) -> Result<Arc<Observer>> {
     let (local, bootstrap) = (common.local()?, common.bootstrap()?);
     let mut probe = super::status::probe(common)?;
-    // A local cluster may be down and start later. For a remote one, a wrong address or secret is more likely.
+    // A local cluster may be down and start later. For a remote one, a wrong address or secret is
+    // more likely.
     if local.is_none()
         && let Some(problem) = probe.status().await?.unreachable()
     {
@@ -166,8 +167,8 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
     }
 }
 
-/// Whether the view is complete enough to print. It needs the health verdict, and also rates unless the cluster is
-/// failing or a broker hangs.
+/// Whether the view is complete enough to print. It needs the health verdict, and also rates unless
+/// the cluster is failing or a broker hangs.
 fn is_ready_to_print(view: &View) -> bool {
     let is_known = |status: &cluster::Status| {
         let hangs = status.brokers.iter().any(|it| it.contact == cluster::Contact::Silent);

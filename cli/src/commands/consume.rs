@@ -104,7 +104,8 @@ impl Consume {
         let consumer = self.consumer(&common.bootstrap()?)?;
         match &self.group {
             Some(group) => {
-                // Wait for the group coordinator with the admin client, which reports the cause and times out.
+                // Wait for the group coordinator with the admin client, which reports the cause and
+                // times out.
                 tokio::select! {
                     coordinator = client.coordinator(group) => drop(coordinator?),
                     () = interrupts.next() => return Ok(()),
@@ -195,8 +196,9 @@ impl Consume {
         Ok(partitions.into_iter().map(|partition| (partition, start)).collect())
     }
 
-    /// Reports the open transactions at which `--until-end` stops, and returns the partitions whose start is
-    /// past one. librdkafka signals the end only at exactly the last stable offset, and so never for these.
+    /// Reports the open transactions at which `--until-end` stops, and returns the partitions whose
+    /// start is past one. librdkafka signals the end only at exactly the last stable offset, and so
+    /// never for these.
     async fn past_the_end(
         &self,
         common: &Common,

@@ -1,5 +1,5 @@
-//! `janus demo`: runs the online shop on a temporary cluster, while servers are killed and restarted and the mode is
-//! switched back and forth.
+//! `janus demo`: runs the online shop on a temporary cluster, while servers are killed and
+//! restarted and the mode is switched back and forth.
 
 use std::io::{IsTerminal, Stderr};
 use std::panic::AssertUnwindSafe;
@@ -22,7 +22,8 @@ use crate::output::{Format, Output, print};
 use crate::{Unknown, Usage};
 use cluster::{LocalCluster, Mode, ServerId, Target, UpOptions, Which, find_binaries};
 
-/// The broker session timeout of a cluster that the demo creates (see `janus up`), and Kafka's default for others.
+/// The broker session timeout of a cluster that the demo creates (see `janus up`), and Kafka's
+/// default for others.
 const LOCAL_SESSION_TIMEOUT_MS: u32 = 3_000;
 const OTHER_SESSION_TIMEOUT_MS: u32 = 9_000;
 const SWITCHED_WITHIN: Duration = Duration::from_secs(30);
@@ -153,8 +154,8 @@ impl Demo {
         judge(&report.map_err(|_| anyhow!("the demo task panicked"))??, &output)
     }
 
-    /// Keeps the shop running until Ctrl-C. The only faults are those that users inject from the page. Killed servers
-    /// restart automatically.
+    /// Keeps the shop running until Ctrl-C. The only faults are those that users inject from the
+    /// page. Killed servers restart automatically.
     async fn stay_open(
         &self,
         page: &Page,
@@ -230,8 +231,8 @@ async fn open_shop(options: Options, faults: Vec<FaultAction>, output: &Output) 
     demo::run(options, faults, show).await
 }
 
-/// The demo's faults: kill a busy partition's leader, then the active controller, restart both, then switch the mode
-/// and switch back.
+/// The demo's faults: kill a busy partition's leader, then the active controller, restart both,
+/// then switch the mode and switch back.
 fn faults(cluster: &LocalCluster, seconds: u64, output: &Output) -> Result<Vec<FaultAction>> {
     let dead: Arc<Mutex<Vec<ServerId>>> = Arc::default();
     let at = |share: f64| share * seconds as f64;

@@ -1,4 +1,5 @@
-//! `janus format`: formats a server's directories with the cluster ID, once, before its first start.
+//! `janus format`: formats a server's directories with the cluster ID, once, before its first
+//! start.
 
 use std::path::{Path, PathBuf};
 
@@ -119,8 +120,8 @@ impl FormatCommand {
     }
 }
 
-/// Writes the initial voters to the configuration file, from which controllers bootstrap the quorum. An existing voter
-/// list must match.
+/// Writes the initial voters to the configuration file, from which controllers bootstrap the
+/// quorum. An existing voter list must match.
 fn write_voters(config: &Path, controllers: &str) -> Result<()> {
     let parse = |voter| {
         VoterAddress::parse(voter).ok_or_else(|| {

@@ -1,6 +1,7 @@
 //! `janus lab`: runs fault injection experiments and reports their results.
 //!
-//! `sets` and `sweep` run several experiments in a row, `check` verifies histories, and `show` prints results.
+//! `sets` and `sweep` run several experiments in a row, `check` verifies histories, and `show`
+//! prints results.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -258,7 +259,8 @@ impl Source {
         Ok(Self { name: experiment.name, file: Some(name_or_file.to_owned()), text })
     }
 
-    /// The argument that selects this experiment. For a file it is the copy in `directory`, as the original may change.
+    /// The argument that selects this experiment. For a file it is the copy in `directory`, as the
+    /// original may change.
     fn argument(&self, directory: &Path) -> Result<String> {
         match self.file {
             Some(_) => absolute(&directory.join("experiment.toml")),
@@ -369,8 +371,8 @@ impl Run {
         })
     }
 
-    /// Generates credentials for the clusters that the lab creates. For existing clusters, loads those
-    /// of `--command-config` or `--context`.
+    /// Generates credentials for the clusters that the lab creates. For existing clusters, loads
+    /// those of `--command-config` or `--context`.
     fn choose_credentials(&mut self, common: &Common) -> Result<()> {
         let described = self.beside.iter().filter(|name| release(name).is_none()).count();
         let creates = self.mode != Some(Modes::None) || described < self.beside.len();
@@ -463,7 +465,8 @@ impl Run {
         }
         let folder = Folder::open(folder, self.resume, &source.text, &options).map_err(usage)?;
         let repeats = self.only.map_or_else(|| (1..=experiment.repeats).collect(), |one| vec![one]);
-        // The limits of a built-in experiment are Janus's targets, and other systems are its baseline.
+        // The limits of a built-in experiment are Janus's targets, and other systems are its
+        // baseline.
         let limits_only_janus = source.file.is_none() && modes != Modes::None;
         let plan = Plan {
             experiment,
@@ -487,7 +490,8 @@ impl Run {
         experiment.timeouts = self.timeouts.unwrap_or(experiment.timeouts);
     }
 
-    /// The output directory: `--out`, or else `name`, numbered if it exists and the run is not resumed.
+    /// The output directory: `--out`, or else `name`, numbered if it exists and the run is not
+    /// resumed.
     fn folder(&self, name: &str) -> PathBuf {
         if let Some(out) = &self.out {
             return out.clone();

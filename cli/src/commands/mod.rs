@@ -1,4 +1,5 @@
-//! The subcommands, one module per group. Each parses its arguments, sends requests and prints the result.
+//! The subcommands, one module per group. Each parses its arguments, sends requests and prints the
+//! result.
 
 pub(crate) mod acls;
 mod add_scram;

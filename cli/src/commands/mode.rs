@@ -298,8 +298,8 @@ impl ModeSwitchCommand {
     }
 }
 
-/// Switches the mode, and waits until the new active controller has responded to its first command. `say` receives the
-/// current step.
+/// Switches the mode, and waits until the new active controller has responded to its first command.
+/// `say` receives the current step.
 pub(super) async fn switch(
     controllers: &Controllers,
     to: To,
@@ -422,7 +422,8 @@ impl Seen {
         problems.find(|problem| !problem.is_empty()).cloned()
     }
 
-    /// Waits briefly for the first response in the new mode, which determines the length of the freeze.
+    /// Waits briefly for the first response in the new mode, which determines the length of the
+    /// freeze.
     async fn with_freeze(self, controllers: &Controllers) -> Result<Self> {
         let (deadline, mut seen) = (Instant::now() + FIRST_ANSWER_WITHIN, self);
         while seen.active.as_ref().is_none_or(|it| it.freeze_ms < 0) && Instant::now() < deadline {
@@ -511,7 +512,8 @@ async fn change(
             request.set_timeout(CHANGE_TIMEOUT);
             match client.change_mode(request).await.map(tonic::Response::into_inner) {
                 Ok(reply) if reply.not_active.is_some() => {}
-                // After a lost response, a precondition may fail because the previous controller began the switch.
+                // After a lost response, a precondition may fail because the previous controller
+                // began the switch.
                 Ok(reply) if unanswered && !is_met(&reply) && Instant::now() < deadline => {}
                 Ok(reply) => return Ok(reply),
                 Err(status) if is_answer(&status) => bail!("{}", status.message()),

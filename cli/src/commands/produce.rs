@@ -37,7 +37,8 @@ use client::words::plural;
 const MESSAGE_BYTES_MAX: u64 = LINE_BYTES_MAX + (1 << 20);
 /// How long to wait while the producer's queue is full.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(5);
-/// Extends the producer's timeout, so that the monitoring client, which can diagnose the cause, times out first.
+/// Extends the producer's timeout, so that the monitoring client, which can diagnose the cause,
+/// times out first.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Produce records to a topic, one per input line
@@ -136,7 +137,8 @@ impl Produce {
         let mut interrupts = transaction.as_ref().map(|_| Interrupts::new()).transpose()?;
         let (shared, output) = (transaction.clone(), common.output());
         let (ended, end) = tokio::sync::oneshot::channel();
-        // A detached thread, because it may be blocked reading the input when the command has to exit.
+        // A detached thread, because it may be blocked reading the input when the command has to
+        // exit.
         std::thread::spawn(move || {
             ended.send(self.produce(&bootstrap, deliveries, shared.as_deref(), limit, output))
         });

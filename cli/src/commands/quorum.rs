@@ -1,4 +1,5 @@
-//! `janus quorum`: shows the controllers and their replication progress. `voters` changes the membership.
+//! `janus quorum`: shows the controllers and their replication progress. `voters` changes the
+//! membership.
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};

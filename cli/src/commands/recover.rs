@@ -1,4 +1,5 @@
-//! `janus mode recover` and `janus quorum recover`: flags, prompt and report. The crate `recovery` has the protocol.
+//! `janus mode recover` and `janus quorum recover`: flags, prompt and report. The crate `recovery`
+//! has the protocol.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

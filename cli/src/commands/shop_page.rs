@@ -1,4 +1,5 @@
-//! The page of `janus demo --page`, which shows the shop and its cluster. Servers that visitors kill are restarted.
+//! The page of `janus demo --page`, which shows the shop and its cluster. Servers that visitors
+//! kill are restarted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ pub(crate) async fn announce(credentials: &Credentials, output: &Output) -> Resu
 }
 
 impl Page {
-    /// `local` is the cluster that the demo created, if any. Visitors may modify only that; others are read-only.
+    /// `local` is the cluster that the demo created, if any. Visitors may modify only that; others
+    /// are read-only.
     pub(crate) fn open(
         address: Address,
         bootstrap: &Bootstrap,

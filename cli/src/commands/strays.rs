@@ -1,4 +1,5 @@
-//! `janus strays`: records that brokers keep but do not serve, and followers that halted to protect theirs.
+//! `janus strays`: records that brokers keep but do not serve, and followers that halted to protect
+//! theirs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

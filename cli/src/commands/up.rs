@@ -289,7 +289,8 @@ impl Interrupts {
         })
     }
 
-    /// Whether SIGINT, SIGTERM or SIGHUP was received. The signal handler sets this before [`Self::next`] returns.
+    /// Whether SIGINT, SIGTERM or SIGHUP was received. The signal handler sets this before
+    /// [`Self::next`] returns.
     pub(crate) fn has_arrived(&self) -> bool {
         self.has_arrived.load(Ordering::SeqCst)
     }

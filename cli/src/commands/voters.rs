@@ -205,7 +205,8 @@ impl Controllers {
         let known = servers.map(|server| (server.id.id, server.endpoint())).collect();
         let mut quorum = cluster.describe_quorum().await?;
         if quorum.view.is_none() {
-            // All locally configured controllers may have been replaced. Ask the brokers for the current ones.
+            // All locally configured controllers may have been replaced. Ask the brokers for the
+            // current ones.
             let told = async {
                 QuorumView::fetch(
                     &mut Client::connect(&cluster.bootstrap_at(state.bootstrap())).await?,
@@ -263,7 +264,8 @@ impl Controllers {
         })
     }
 
-    /// Checks that a new voter is reachable, because a change that waits for an absent controller weakens the quorum.
+    /// Checks that a new voter is reachable, because a change that waits for an absent controller
+    /// weakens the quorum.
     async fn check_reachable(&self, id: i32, endpoint: &str) -> Result<()> {
         let endpoints = [endpoint.to_owned()];
         let there = describe_quorum(&endpoints, &self.cluster_id, &self.credentials).await;
@@ -282,8 +284,8 @@ impl Controllers {
         }
     }
 
-    /// An election may interrupt a change, whether or not it was committed. The next active controller is then asked to
-    /// complete it.
+    /// An election may interrupt a change, whether or not it was committed. The next active
+    /// controller is then asked to complete it.
     async fn change(&self, common: &Common, id: i32, change: Change) -> Result<()> {
         let (mut result, mut epoch) = (self.request(id, change.clone()).await, self.view()?.epoch);
         for _ in 0..ELECTIONS_MAX {
@@ -330,7 +332,8 @@ fn check_active(redirect: Option<&NotActive>) -> Result<()> {
     }
 }
 
-/// Submits a command to the active controller and returns the resulting records. `by` is the principal to log.
+/// Submits a command to the active controller and returns the resulting records. `by` is the
+/// principal to log.
 pub(super) async fn submit(
     client: &mut ControllerClient,
     cluster_id: &str,

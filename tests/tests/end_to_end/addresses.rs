@@ -207,7 +207,8 @@ fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
         write_and_read(&site, "in ZooKeeper mode\n");
         site.stop();
 
-        // No config file has a controller's own address now, and the first server that `zk.test` resolves to hangs.
+        // No config file has a controller's own address now, and the first server that `zk.test`
+        // resolves to hangs.
         machines.pause_unit(1, "zookeeper");
         site.start("zookeeper.connect=zk.test/janus");
         let status = site.wait_for("zookeeper", "degraded");

@@ -1,4 +1,5 @@
-//! Random administrative commands while a broker and a controller are down. A model predicts which of them succeed.
+//! Random administrative commands while a broker and a controller are down. A model predicts which
+//! of them succeed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +33,8 @@ impl Model {
         RUNNING.contains(&id) && !self.cordoned.contains(&id)
     }
 
-    /// A command, and whether it must succeed. Removals that would succeed are left for the end of the test.
+    /// A command, and whether it must succeed. Removals that would succeed are left for the end of
+    /// the test.
     fn command(&mut self, step: usize) -> Option<(String, bool)> {
         let mut ids = [1, 2, 3, 4, DEAD, UNKNOWN];
         ids.shuffle(&mut self.random);
@@ -95,7 +97,8 @@ impl Model {
     }
 }
 
-/// The assignment, once all running brokers report the same one. Every partition must have its minimum ISR.
+/// The assignment, once all running brokers report the same one. Every partition must have its
+/// minimum ISR.
 fn assignment(runtime: &Runtime, clients: &mut [Client]) -> Assignment {
     eventually("the brokers agree on the assignment", || {
         let mut views = BTreeSet::new();

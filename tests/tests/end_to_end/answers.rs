@@ -1,4 +1,5 @@
-//! Response fields that clients and tools expect to match Apache Kafka 4.3, and the requester in the controllers' logs.
+//! Response fields that clients and tools expect to match Apache Kafka 4.3, and the requester in
+//! the controllers' logs.
 
 use std::net::TcpStream;
 use std::time::Duration;

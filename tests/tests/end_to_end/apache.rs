@@ -1,5 +1,6 @@
-//! Tests with Apache Kafka. Version 3.9.1, the last with ZooKeeper, takes over the ensemble and log directories of a
-//! Janus cluster, as in `docs/operations/migrate-to-kafka.md`. `janus console` shows a Kafka cluster.
+//! Tests with Apache Kafka. Version 3.9.1, the last with ZooKeeper, takes over the ensemble and log
+//! directories of a Janus cluster, as in `docs/operations/migrate-to-kafka.md`. `janus console`
+//! shows a Kafka cluster.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -130,7 +131,8 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
         cluster
             .janus(&format!("consume orders --group billing --from-beginning --max {RECORDS}"))
             .success();
-        // Include an unclean shutdown. Stopping all brokers below also leaves partitions without a leader.
+        // Include an unclean shutdown. Stopping all brokers below also leaves partitions without a
+        // leader.
         cluster.kill("broker 1");
         cluster.wait_for_status("the others lead", |status| status["offline"] == 0);
         cluster.json("start broker 1");

@@ -1,5 +1,5 @@
-//! TLS and SASL with real clients. The scenarios are in `tests/python/security`, so that the other end of
-//! every handshake is an independent implementation.
+//! TLS and SASL with real clients. The scenarios are in `tests/python/security`, so that the other
+//! end of every handshake is an independent implementation.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Produces up to a million lines of real text while leaders are killed, and consumes them byte for byte.
+//! Produces up to a million lines of real text while leaders are killed, and consumes them byte for
+//! byte.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,8 @@ fn lines_come_out_as_they_went_in_although_leaders_die() {
     let text = text();
     with_cluster(&[], |cluster| {
         cluster.create_topic("text", PARTITIONS, &[]);
-        // kcat buffers at most 100,000 records, so after a third of the text some are written and some are in flight.
+        // kcat buffers at most 100,000 records, so after a third of the text some are written and
+        // some are in flight.
         let mut producer = cluster
             .kcat(
                 "-P -E -t text -X acks=all -X enable.idempotence=true -X socket.timeout.ms=3000 \

@@ -1,4 +1,5 @@
-//! Checks of the console's fields, downloads and charts. They run in the browser of a test in `console.rs`.
+//! Checks of the console's fields, downloads and charts. They run in the browser of a test in
+//! `console.rs`.
 
 use serde_json::{Value, json};
 use tests::{Browser, Cluster};

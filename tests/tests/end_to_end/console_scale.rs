@@ -1,5 +1,5 @@
-//! Measures the cost of `janus console` on a large cluster, and takes screenshots of every view. It takes minutes and
-//! prints measurements, so it runs under `make soak`.
+//! Measures the cost of `janus console` on a large cluster, and takes screenshots of every view. It
+//! takes minutes and prints measurements, so it runs under `make soak`.
 
 use std::fs;
 use std::io::{BufWriter, Write};

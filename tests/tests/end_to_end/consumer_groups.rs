@@ -1,4 +1,5 @@
-//! The consumer group protocol (KIP-848) with the Java client and librdkafka, and DescribeTopicPartitions.
+//! The consumer group protocol (KIP-848) with the Java client and librdkafka, and
+//! DescribeTopicPartitions.
 
 use std::net::TcpStream;
 
@@ -37,7 +38,8 @@ impl Workload<'_> {
         })
     }
 
-    /// Waits until both clients have `each` partitions, and then until they have committed a new record in all.
+    /// Waits until both clients have `each` partitions, and then until they have committed a new
+    /// record in all.
     fn round(&mut self, group_type: &str, [java, librdkafka]: [&str; 2], each: usize) -> Value {
         let clients = [format!("java-{java}"), format!("librdkafka-{librdkafka}")];
         let group = self.wait_for(

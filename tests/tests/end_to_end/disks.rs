@@ -1,10 +1,11 @@
 //! Disk faults: full, slow, read-only, unreadable, corrupt, or belonging to another server.
 //!
-//! The error must name the file, no corrupt data may be served, and no acknowledged record may be lost. Everything else
-//! must stay available, and the cluster must recover once space or a replica is back.
+//! The error must name the file, no corrupt data may be served, and no acknowledged record may be
+//! lost. Everything else must stay available, and the cluster must recover once space or a replica
+//! is back.
 //!
-//! Each disk is a small tmpfs mounted over a broker's directory, so these tests need root. Slow disks are simulated by
-//! preloading the `disk-faults` library.
+//! Each disk is a small tmpfs mounted over a broker's directory, so these tests need root. Slow
+//! disks are simulated by preloading the `disk-faults` library.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -294,7 +295,8 @@ fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
             wait_until_it_flows(load);
             let log = cluster.janus("logs broker 3").success();
             let last = log.lines().last().unwrap_or_default();
-            // Any write may fail first, so check only the directory of the file that the error names.
+            // Any write may fail first, so check only the directory of the file that the error
+            // names.
             let directory = cluster.log_dir(3).display().to_string();
             let words = [directory.as_str(), "Read-only file system", "repair the disk"];
             assert!(words.iter().all(|word| last.contains(word)), "{last}");

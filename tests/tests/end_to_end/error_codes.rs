@@ -1,5 +1,5 @@
-//! Error codes that tell a client whether a partition is elsewhere or gone. `make differential` compares many more
-//! with Apache Kafka's, but on one broker and without automatic topic creation.
+//! Error codes that tell a client whether a partition is elsewhere or gone. `make differential`
+//! compares many more with Apache Kafka's, but on one broker and without automatic topic creation.
 
 use std::net::TcpStream;
 

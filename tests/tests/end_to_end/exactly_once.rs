@@ -1,8 +1,10 @@
-//! Transactional Java and librdkafka producers, while servers and producers are killed and the mode is switched.
+//! Transactional Java and librdkafka producers, while servers and producers are killed and the mode
+//! is switched.
 //!
-//! Each producer counts. A transaction writes `ID NUMBER NONCE` to three partitions, and stores the next number as
-//! the offset of a group. Every fourth one has the nonce `aborted`, and is aborted. After an error or a kill, the
-//! producer continues from the stored offset. So committed readers must see each number exactly three times.
+//! Each producer counts. A transaction writes `ID NUMBER NONCE` to three partitions, and stores the
+//! next number as the offset of a group. Every fourth one has the nonce `aborted`, and is aborted.
+//! After an error or a kill, the producer continues from the stored offset. So committed readers
+//! must see each number exactly three times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
@@ -20,8 +22,8 @@ const COPIES: usize = 3;
 const JAVA_IDS: [&str; 5] = ["java-0", "java-1", "java-2", "java-3", "java-4"];
 const LIBRDKAFKA_IDS: [&str; 5] = ["rd-0", "rd-1", "rd-2", "rd-3", "rd-4"];
 
-/// A process with five producers. It prints `committed ROUND VALUE`, where the round is the last line that it had
-/// read when the transaction began.
+/// A process with five producers. It prints `committed ROUND VALUE`, where the round is the last
+/// line that it had read when the transaction began.
 struct Producers<'a> {
     program: &'a dyn Fn() -> Program,
     process: Background,
@@ -81,7 +83,8 @@ fn count_through_faults(cluster: &Cluster, java: &JavaClient, kills: usize) {
     let mut output = inject_faults(cluster, &mut producers, kills);
     output.extend(producers.into_iter().flat_map(Producers::kill));
 
-    // Only timeouts end the last transactions. A hanging one would hide these records, or block the offsets.
+    // Only timeouts end the last transactions. A hanging one would hide these records, or block the
+    // offsets.
     for partition in 0..PARTITIONS {
         cluster
             .kcat(&format!("-P -t counters -p {partition} -X enable.idempotence=true"))

@@ -1,7 +1,8 @@
 //! Measures the distribution of write gaps over many faults of each kind.
 //!
-//! `make gaps` takes 20 faults of each kind; without `JANUS_FAULTS` there are only a few. The figures
-//! are printed, not asserted: they depend on the machine. What is asserted is that nothing was lost.
+//! `make gaps` takes 20 faults of each kind; without `JANUS_FAULTS` there are only a few. The
+//! figures are printed, not asserted: they depend on the machine. What is asserted is that nothing
+//! was lost.
 
 use std::time::{Duration, Instant};
 

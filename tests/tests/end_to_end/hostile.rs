@@ -1,8 +1,8 @@
 //! Sends invalid input to every port while a well-behaved load runs.
 //!
-//! Servers must return the right error or close the connection, stay alive, and keep within their memory bound
-//! (`docs/reference/limits.md`). The load must lose no records. Its write gaps and the latencies of one well-behaved
-//! client are printed.
+//! Servers must return the right error or close the connection, stay alive, and keep within their
+//! memory bound (`docs/reference/limits.md`). The load must lose no records. Its write gaps and the
+//! latencies of one well-behaved client are printed.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -40,8 +40,8 @@ const CLIENT_METRICS: i8 = 16;
 const BROKER_BYTES_MAX: u64 = 704 << 20;
 /// Fetches of one connection that reads none of the responses.
 const UNREAD_FETCHES: usize = 200;
-/// The number of connections that each send half a request. The next constant is how many the broker must close before
-/// the test continues, so that waiting connections have been read too.
+/// The number of connections that each send half a request. The next constant is how many the
+/// broker must close before the test continues, so that waiting connections have been read too.
 const HALF_REQUESTS: usize = 200;
 const HALF_REQUESTS_CLOSED: usize = 8;
 /// Time between two records of the well-behaved client.
@@ -227,7 +227,8 @@ impl Honest {
         let ends = Arc::new(AtomicBool::new(false));
         let asked = ends.clone();
         let thread = std::thread::spawn(move || {
-            // The small request is exempt from the broker's request memory limit. The large one is not.
+            // The small request is exempt from the broker's request memory limit. The large one is
+            // not.
             let batches = [100, 100 << 10].map(|bytes| batch(Codec::None, None, &noise(3, bytes)));
             let mut waited = [Vec::new(), Vec::new()];
             let mut stream = brokers.next().map(connect).expect("there are brokers");
@@ -324,8 +325,9 @@ fn replicas_are_not_forged(cluster: &Cluster) {
     assert_eq!(ErrorCode::from(versions.error_code), ErrorCode::None);
 }
 
-/// Control characters take six bytes each in ZooKeeper's JSON, and every APPEND grows a list. A config that is too
-/// large for ZooKeeper is rejected immediately in both modes, without blocking other metadata changes.
+/// Control characters take six bytes each in ZooKeeper's JSON, and every APPEND grows a list. A
+/// config that is too large for ZooKeeper is rejected immediately in both modes, without blocking
+/// other metadata changes.
 fn oversized_configurations_are_refused(cluster: &Cluster) {
     const SET: i8 = 0;
     const APPEND: i8 = 2;
@@ -423,7 +425,8 @@ impl HalfRequest {
     }
 }
 
-/// Many connections that each send half of a request of these sizes to the well-behaved client's broker.
+/// Many connections that each send half of a request of these sizes to the well-behaved client's
+/// broker.
 fn half_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
     let leader = cluster.leader("honest", 0);
     let status = cluster.status();

@@ -1,5 +1,5 @@
-//! Apache Kafka 4.3's tools work against Janus: they succeed without errors, and print the same output as against
-//! Kafka.
+//! Apache Kafka 4.3's tools work against Janus: they succeed without errors, and print the same
+//! output as against Kafka.
 
 use tests::{Cluster, eventually, kafka_tool, with_cluster};
 

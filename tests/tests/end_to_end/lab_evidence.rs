@@ -1,5 +1,5 @@
-//! The lab reports only what it observed: wrong cluster descriptions never pass, real loss fails, and
-//! its reports describe and reproduce the run.
+//! The lab reports only what it observed: wrong cluster descriptions never pass, real loss fails,
+//! and its reports describe and reproduce the run.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -48,7 +48,8 @@ fn move_to(cluster: &Cluster, directory: &Path, partitions: &[i32]) -> Vec<i16> 
     response.results[0].partitions.iter().map(|it| it.error_code).collect()
 }
 
-/// For each directory of broker 3: its error code, and how many current and future logs of `orders` it has.
+/// For each directory of broker 3: its error code, and how many current and future logs of `orders`
+/// it has.
 fn describe(cluster: &Cluster) -> Vec<(i16, usize, usize)> {
     let response = wire::ask(&mut connect(cluster, 3), &DescribeLogDirsRequest { topics: None }, 4);
     Vec::from_iter(response.results.iter().map(|directory| {

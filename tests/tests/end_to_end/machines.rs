@@ -1,5 +1,5 @@
-//! Three machines set up as in `docs/operations/deployment.md`. One is partitioned from the network. No connection is
-//! refused, so only session timeouts detect the failure.
+//! Three machines set up as in `docs/operations/deployment.md`. One is partitioned from the
+//! network. No connection is refused, so only session timeouts detect the failure.
 
 mod changes;
 mod incidents;
@@ -76,7 +76,8 @@ fn brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
             machines.follow(2, "controller");
             machines.start_unit(2, "janus-controller");
             if machines.mode == Mode::Raft {
-                // Restore the third voter: with only two, the restarts below would lose the majority.
+                // Restore the third voter: with only two, the restarts below would lose the
+                // majority.
                 eventually("the controller answers", || TcpStream::connect((host(2), 9093)).ok());
                 machines.follow(2, "voter");
             }

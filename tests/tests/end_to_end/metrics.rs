@@ -1,4 +1,5 @@
-//! Checks the servers' monitoring output, and that the dashboard and alerts use only metrics that exist.
+//! Checks the servers' monitoring output, and that the dashboard and alerts use only metrics that
+//! exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Brokers lose power, one at a time, while a compacted topic with small segments takes transactions.
+//! Brokers lose power, one at a time, while a compacted topic with small segments takes
+//! transactions.
 //!
 //! After each loss, every replica is read and compared key by key with a model. A transaction also
 //! writes a receipt with its number to every partition. The receipts reveal the outcome of a

@@ -1,4 +1,5 @@
-//! The metadata store and its disks are lost under load, and unexpectedly return after the recovery.
+//! The metadata store and its disks are lost under load, and unexpectedly return after the
+//! recovery.
 
 use std::fs;
 
@@ -114,7 +115,8 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
     });
 }
 
-/// This happens if volumes are not persistent, for example. Continuing with empty metadata would delete every log.
+/// This happens if volumes are not persistent, for example. Continuing with empty metadata would
+/// delete every log.
 #[test]
 fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
@@ -164,7 +166,8 @@ fn a_controller_that_is_only_silent_is_not_taken_for_a_lost_store() {
     );
 }
 
-/// In raft mode every controller has a copy of the metadata on its disk. Here only an old one is left.
+/// In raft mode every controller has a copy of the metadata on its disk. Here only an old one is
+/// left.
 #[test]
 fn topics_that_the_recovered_copy_does_not_know_are_set_aside() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {

@@ -140,8 +140,8 @@ impl Operator<'_> {
 
     /// Transfers leadership in both directions.
     ///
-    /// With the third controller stopped, a raft successor needs the vote of the leader, which grants
-    /// it only to a transfer. An election after a timeout would win in a later term.
+    /// With the third controller stopped, a raft successor needs the vote of the leader, which
+    /// grants it only to a transfer. An election after a timeout would win in a later term.
     fn exchange_leadership(&self) {
         self.elect(OLD);
         self.stop(103);
@@ -266,7 +266,8 @@ impl Operator<'_> {
         self.wait_until_healthy();
     }
 
-    /// Changes metadata with the tool of a release, and checks that all controllers have the same fingerprint.
+    /// Changes metadata with the tool of a release, and checks that all controllers have the same
+    /// fingerprint.
     fn administer(&self, release: &Path) {
         for words in [
             "topics create scratch --partitions 20",

@@ -158,7 +158,8 @@ fn remote_tools_need_credentials_and_explain_failures() {
     });
 }
 
-/// The console shows the administrator everything but secrets, and tells alice what she may not read.
+/// The console shows the administrator everything but secrets, and tells alice what she may not
+/// read.
 fn check_console(cluster: &Cluster, as_alice: Program) {
     let markup = "<img/src=x>";
     cluster.janus(&format!("acls add --user {markup} --operation read --group g")).success();

@@ -110,7 +110,8 @@ fn soak_an_empty_store_is_rejected_in_every_mode_and_level() {
     LEVELS.iter().for_each(|level| with_cluster(level, lose_the_store));
 }
 
-/// Starts the controllers with a suffix after `zookeeper.connect`, which their next start does not have.
+/// Starts the controllers with a suffix after `zookeeper.connect`, which their next start does not
+/// have.
 fn with_mistyped_chroot(cluster: &Cluster, test: impl FnOnce()) {
     let files = CONTROLLERS.iter().map(|server| path(cluster, server, "server.properties"));
     let files: Vec<_> = files.map(|file| (fs::read_to_string(&file).unwrap(), file)).collect();

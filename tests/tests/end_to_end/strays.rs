@@ -1,4 +1,5 @@
-//! Brokers delete a log only if the metadata proves that it was deleted or moved. Followers keep committed records.
+//! Brokers delete a log only if the metadata proves that it was deleted or moved. Followers keep
+//! committed records.
 
 use std::fs;
 use std::ops::Range;

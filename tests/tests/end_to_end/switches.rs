@@ -1,7 +1,7 @@
 //! Switches the mode back and forth under heavy load, and while servers are killed.
 //!
-//! `make switches` takes 20 switches; without `JANUS_SWITCHES` there are only a few. Every test begins in each
-//! mode, so every switch is done in both directions.
+//! `make switches` takes 20 switches; without `JANUS_SWITCHES` there are only a few. Every test
+//! begins in each mode, so every switch is done in both directions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -128,8 +128,8 @@ async fn change_topics(bootstrap: &str, stop: &AtomicBool) -> Changes {
 }
 
 impl Changes {
-    /// Retries a request as a client would. `done_before` is the error that means that an earlier attempt succeeded but
-    /// its response was lost.
+    /// Retries a request as a client would. `done_before` is the error that means that an earlier
+    /// attempt succeeded but its response was lost.
     async fn ask<R: Request + std::fmt::Debug>(
         &mut self,
         bootstrap: &str,

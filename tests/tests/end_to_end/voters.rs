@@ -1,4 +1,5 @@
-//! Controllers that are in no other server's configuration join a running quorum and replace the initial voters.
+//! Controllers that are in no other server's configuration join a running quorum and replace the
+//! initial voters.
 
 use std::fs;
 use std::net::TcpListener;

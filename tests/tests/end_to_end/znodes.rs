@@ -1,5 +1,5 @@
-//! Janus writes the same znodes as Apache Kafka 3.9, and `zkCli.sh` can read them and delete `/controller`. These tests
-//! run only in ZooKeeper mode.
+//! Janus writes the same znodes as Apache Kafka 3.9, and `zkCli.sh` can read them and delete
+//! `/controller`. These tests run only in ZooKeeper mode.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -232,8 +232,8 @@ fn zookeepers_own_client_reads_the_cluster_and_makes_it_elect() {
     });
 }
 
-/// Brokers register in the ensemble that the active controller names. Its successor may list the same servers in
-/// another order.
+/// Brokers register in the ensemble that the active controller names. Its successor may list the
+/// same servers in another order.
 #[test]
 fn a_controller_that_names_the_ensemble_in_another_order_fences_nobody() {
     with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {

@@ -1,4 +1,5 @@
-//! Each documented guarantee names its check, and each exemption in the checker quotes the text that allows it.
+//! Each documented guarantee names its check, and each exemption in the checker quotes the text
+//! that allows it.
 
 use std::fs::read_to_string;
 

@@ -1,8 +1,8 @@
 //! The command lines of Apache Kafka's programs, without its scripts.
 //!
 //! Servers run with upstream defaults: the heap and GC flags of `kafka-server-start.sh` and
-//! `zookeeper-server-start.sh`, default settings, logs at INFO. The scripts' GC log and JMX port are omitted, because
-//! they would only add overhead.
+//! `zookeeper-server-start.sh`, default settings, logs at INFO. The scripts' GC log and JMX port
+//! are omitted, because they would only add overhead.
 
 use std::path::{Path, PathBuf};
 
@@ -23,8 +23,8 @@ const STORAGE_TOOL: &str = "kafka.tools.StorageTool";
 /// JVM flags for fast startup and low memory use.
 const SMALL: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
-/// Kafka's default logging, but only to stdout, as `(system property, file, content)`. Kafka 4 reads the first entry,
-/// Kafka 3 the second.
+/// Kafka's default logging, but only to stdout, as `(system property, file, content)`. Kafka 4
+/// reads the first entry, Kafka 3 the second.
 pub(super) const LOGGING: [(&str, &str, &str); 2] = [
     (
         "log4j2.configurationFile",
@@ -65,7 +65,8 @@ pub(super) fn server(options: &KafkaOptions, id: ServerId, folder: &Path) -> Com
     java(options, flags, id, folder, &[class, &file])
 }
 
-/// The command line that formats a server's directory. The tool is short-lived, so it gets a small JVM.
+/// The command line that formats a server's directory. The tool is short-lived, so it gets a small
+/// JVM.
 pub(super) fn format(
     options: &KafkaOptions,
     id: ServerId,

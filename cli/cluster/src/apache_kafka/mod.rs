@@ -7,8 +7,8 @@
 //! DIR/controller-101/...                or zookeeper-1/zoo.cfg   (java: how each is started)
 //! ```
 //!
-//! Servers are named as in a [`LocalCluster`](crate::LocalCluster). Unlike a local cluster, a [`KafkaCluster`] is owned
-//! by the process that created it and stops with it.
+//! Servers are named as in a [`LocalCluster`](crate::LocalCluster). Unlike a local cluster, a
+//! [`KafkaCluster`] is owned by the process that created it and stops with it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -60,8 +60,8 @@ pub struct KafkaOptions {
     pub coordinators: i32,
     /// Config overrides for every broker and controller.
     pub settings: Vec<(String, String)>,
-    /// Use small heaps, only the C1 compiler, and no fsync in ZooKeeper, for lightly loaded clusters that must start
-    /// fast. Otherwise the upstream defaults apply.
+    /// Use small heaps, only the C1 compiler, and no fsync in ZooKeeper, for lightly loaded
+    /// clusters that must start fast. Otherwise the upstream defaults apply.
     pub small: bool,
     /// The disk fault injection library, preloaded into every server.
     pub disk_faults: Option<PathBuf>,
@@ -69,7 +69,8 @@ pub struct KafkaOptions {
     pub preload: Option<PathBuf>,
     /// The `broker.rack` of each broker.
     pub racks: BTreeMap<ServerId, String>,
-    /// A command prefix for `java`, such as `ip netns exec NAME`. It must exec Java, so that the pid stays the same.
+    /// A command prefix for `java`, such as `ip netns exec NAME`. It must exec Java, so that the
+    /// pid stays the same.
     pub launcher: Vec<String>,
     /// Secures the cluster like `janus up --secure`. KRaft only.
     pub security: Option<SecurityFiles>,
@@ -97,7 +98,8 @@ impl KafkaRelease {
         }
     }
 
-    /// The installation directory: the release's environment variable, or else the cache that `make` fills.
+    /// The installation directory: the release's environment variable, or else the cache that
+    /// `make` fills.
     pub fn home(self) -> PathBuf {
         let (variable, folder) = match self {
             Self::Kafka43 => ("KAFKA_HOME", "kafka-4.3.0"),
@@ -214,7 +216,8 @@ impl KafkaCluster {
         self.options.preload.as_ref().map(|_| WallClock::of(&id.folder(&self.folder)))
     }
 
-    /// Makes the servers reach each other through `network` once they start. Requires [`KafkaOptions::preload`].
+    /// Makes the servers reach each other through `network` once they start. Requires
+    /// [`KafkaOptions::preload`].
     pub async fn route_through(&self, network: &Network<ServerId>) -> Result<()> {
         preload::write_routes(network, &Vec::from_iter(&self.servers), &self.folder).await
     }
@@ -244,7 +247,8 @@ impl KafkaCluster {
         ids.into_iter().try_for_each(|id| self.start(id))
     }
 
-    /// Waits until every started server is ready and the started brokers all see each other as unfenced.
+    /// Waits until every started server is ready and the started brokers all see each other as
+    /// unfenced.
     pub async fn wait_until_serving(&mut self) -> Result<()> {
         let deadline = Instant::now() + READY_TIMEOUT;
         let started = self.servers.iter().filter(|server| server.process.is_some());
@@ -255,8 +259,8 @@ impl KafkaCluster {
             while !serves(self.server(id)?, &self.credentials, &brokers).await {
                 let told = tail::of_log(&self.log(id));
                 if !self.server(id)?.is_alive() {
-                    // A restarted Kafka 3 broker exits while its previous ZooKeeper session is still alive, so it has
-                    // to be started again.
+                    // A restarted Kafka 3 broker exits while its previous ZooKeeper session is
+                    // still alive, so it has to be started again.
                     if !told.contains("NodeExistsException") {
                         bail!("Apache Kafka {id} exited during startup\n{told}");
                     }

@@ -1,4 +1,5 @@
-//! The configuration of each Apache Kafka server: listeners and cluster membership. The rest keeps its defaults.
+//! The configuration of each Apache Kafka server: listeners and cluster membership. The rest keeps
+//! its defaults.
 
 use anyhow::Result;
 

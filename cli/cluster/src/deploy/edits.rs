@@ -40,7 +40,8 @@ pub(super) fn merge(
         let (own, old, new) = (file.get(key), baseline.get(key), generated.get(key));
         let is_known =
             || entries(own).all(|it| entries(old).chain(entries(new)).any(|known| known == it));
-        // Do not overwrite an edited connect string: it points to the ensemble that holds the metadata.
+        // Do not overwrite an edited connect string: it points to the ensemble that holds the
+        // metadata.
         let is_binding = TOPOLOGY.contains(&key)
             && old != new
             && (new.is_none() || key != CONNECT && is_known());

@@ -6,8 +6,8 @@
 //!               with timeouts)         a server)  verdict)
 //! ```
 //!
-//! Only `probe` and `requests` do IO. A local cluster differs from a remote one only in what is known before the
-//! first request: its servers and their processes.
+//! Only `probe` and `requests` do IO. A local cluster differs from a remote one only in what is
+//! known before the first request: its servers and their processes.
 
 use std::fmt;
 

@@ -90,15 +90,16 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
     for id in ids.chain(seen.local_servers(Role::Broker).map(|(id, _)| id)) {
         brokers.entry(id).or_default();
     }
-    // If only a bootstrap address responds, as through a tunnel, an unreachable advertised address does not mean that
-    // its broker is down.
+    // If only a bootstrap address responds, as through a tunnel, an unreachable advertised address
+    // does not mean that its broker is down.
     let mut advertised = listed.into_iter().flat_map(|it| it.values());
     let are_reachable = seen.local.is_some()
         || advertised.any(|it| contact(&seen.brokers, &it.address()) == Contact::Responding);
     for (id, broker) in &mut brokers {
         let registration = registered.and_then(|it| it.get(id));
         let local = seen.local_server(ServerId::broker(*id));
-        // Prefer the brokers' listing, which has the listener that we use. The controller reports all listeners.
+        // Prefer the brokers' listing, which has the listener that we use. The controller reports
+        // all listeners.
         let advertised = listed.and_then(|it| it.get(id)).or(registration);
         let address = local.map(|it| it.endpoint.clone()).or(advertised.map(BrokerView::address));
         let address = address.unwrap_or_default();

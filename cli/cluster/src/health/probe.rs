@@ -1,7 +1,8 @@
 //! Sends the requests from which the model gets its observation.
 //!
-//! All servers are asked at once, and a response immediately leads to requests to the servers that it names. No request
-//! waits for another one's timeout, so any number of hanging servers costs one timeout.
+//! All servers are asked at once, and a response immediately leads to requests to the servers that
+//! it names. No request waits for another one's timeout, so any number of hanging servers costs one
+//! timeout.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -36,7 +37,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 const LATENCY_FACTOR: u32 = 4;
 /// The timeout for fetching all metadata from a server that has just responded.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many brokers receive DescribeQuorum. Any one of them may be partitioned from the controllers.
+/// How many brokers receive DescribeQuorum. Any one of them may be partitioned from the
+/// controllers.
 const RELAYS_MAX: usize = 3;
 /// How many servers one probe contacts.
 const SERVERS_MAX: usize = 1000;
@@ -90,7 +92,8 @@ impl Probe {
         Self::new(Target::Local(cluster))
     }
 
-    /// `bootstrap` is `HOST:PORT,...` of any Kafka cluster. With its secret, a Janus cluster's controllers are asked too.
+    /// `bootstrap` is `HOST:PORT,...` of any Kafka cluster. With its secret, a Janus cluster's
+    /// controllers are asked too.
     pub fn remote(bootstrap: &Bootstrap, secret: Option<Secret>) -> Self {
         Self::new(Target::Remote { bootstrap: bootstrap.clone(), secret })
     }
@@ -113,7 +116,8 @@ impl Probe {
         Self { response_timeout, ..self }
     }
 
-    /// Asks these controllers of a remote cluster even if no broker responds. That needs the secret.
+    /// Asks these controllers of a remote cluster even if no broker responds. That needs the
+    /// secret.
     pub fn with_controllers(self, cluster_id: String, addresses: Vec<String>) -> Self {
         Self { controllers: Some((cluster_id, addresses)), ..self }
     }
@@ -309,7 +313,8 @@ impl<'a> Round<'a> {
             }
             Response::Configured(address, id, configured) => {
                 self.ask_storage(address);
-                // Without an active controller, only a broker's configuration says where the controllers are.
+                // Without an active controller, only a broker's configuration says where the
+                // controllers are.
                 if self.seen.local.is_none() {
                     configured.controllers.iter().for_each(|it| self.ask_controller(it));
                 }
@@ -326,7 +331,8 @@ impl<'a> Round<'a> {
             }
             Response::ZooKeeper(address, mode) => drop(self.seen.zookeeper.insert(address, mode)),
         }
-        // After a mode switch, the file of a Janus broker may name an ensemble that is no longer used.
+        // After a mode switch, the file of a Janus broker may name an ensemble that is no longer
+        // used.
         if matches!(self.seen.relayed, Relayed::Unsupported) {
             self.seen.kafka_ensemble =
                 self.seen.configured.values().find_map(|it| it.zookeeper_connect.clone());
@@ -476,9 +482,9 @@ impl<'a> Round<'a> {
         }));
     }
 
-    /// The timeout of the next request. It grows with the first request's latency, because each may need to
-    /// authenticate. A late request ends at 4/3 of the response timeout into the round, but gets at least half of that
-    /// timeout.
+    /// The timeout of the next request. It grows with the first request's latency, because each may
+    /// need to authenticate. A late request ends at 4/3 of the response timeout into the round, but
+    /// gets at least half of that timeout.
     fn limit(&self) -> Duration {
         let full = self.response_timeout;
         let limit = (full * 4 / 3).saturating_sub(self.start.elapsed()).clamp(full / 2, full);

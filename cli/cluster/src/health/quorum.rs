@@ -23,8 +23,8 @@ pub(super) struct Controllers {
     pub all: Vec<ControllerStatus>,
     /// The IDs that count for a majority, including those whose disk is lost.
     pub seats: BTreeSet<i32>,
-    /// Whether a controller that does not respond to this machine counts as down. It does not if none responds although
-    /// the brokers reach the active one: then the fault is on our side.
+    /// Whether a controller that does not respond to this machine counts as down. It does not if
+    /// none responds although the brokers reach the active one: then the fault is on our side.
     pub are_reachable: bool,
     /// For each controller without a vote, the command that makes it a voter.
     pub missing_votes: BTreeMap<i32, String>,
@@ -32,7 +32,8 @@ pub(super) struct Controllers {
 
 /// The command that gives a running controller a vote, if it has none in a raft quorum.
 ///
-/// A voter is identified by its node ID and directory ID. `is_members_disk` checks that the directory IDs match.
+/// A voter is identified by its node ID and directory ID. `is_members_disk` checks that the
+/// directory IDs match.
 pub(crate) fn missing_vote(
     id: i32,
     endpoint: &str,

@@ -54,7 +54,8 @@ impl Connections {
         let mut connection = Connection::open(address, &self.credentials, limit).await?;
         let listing = list_brokers(&mut connection).await.map_err(|error| match error {
             error if is_timeout(&error) => error.into(),
-            // A SASL listener responds to ApiVersions, and closes the connection at any other request.
+            // A SASL listener responds to ApiVersions, and closes the connection at any other
+            // request.
             ClientError::Unreachable { .. } if !self.credentials.has_login() => {
                 let advice =
                     "if the listener requires SASL, pass credentials with --command-config";

@@ -89,7 +89,8 @@ impl Observer {
         Ok(acls)
     }
 
-    /// Whether the console has Describe on the cluster. Asking this way leaves no denial in the audit log.
+    /// Whether the console has Describe on the cluster. Asking this way leaves no denial in the
+    /// audit log.
     pub(super) async fn may_describe_cluster(&self) -> Option<bool> {
         let request = DescribeClusterRequest {
             include_cluster_authorized_operations: true,

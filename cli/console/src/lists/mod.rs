@@ -1,7 +1,8 @@
-//! The lists of groups, transactions, users and ACLs: filtered, bounded, and explicit about what is missing.
+//! The lists of groups, transactions, users and ACLs: filtered, bounded, and explicit about what is
+//! missing.
 //!
-//! They are requested only while a page shows them. Brokers omit what a principal may not describe without
-//! an error, so a list also says when that may have happened.
+//! They are requested only while a page shows them. Brokers omit what a principal may not describe
+//! without an error, so a list also says when that may have happened.
 
 mod access;
 mod groups;
@@ -81,7 +82,8 @@ impl Gap {
         Self::new(GapKind::Failed, format!("Cannot {action}: {error}."))
     }
 
-    /// Reports offline partitions of a coordinator's topic, because no broker lists their groups or transactions.
+    /// Reports offline partitions of a coordinator's topic, because no broker lists their groups or
+    /// transactions.
     fn without_coordinator(layout: &Layout, topic: &str, things: &str) -> Option<Self> {
         let partitions = &layout.topics.get(topic)?.partitions;
         let offline = partitions.iter().filter(|it| it.leader.is_none()).count();
@@ -92,8 +94,8 @@ impl Gap {
 }
 
 impl<T> Listing<T> {
-    /// `all` is in display order, or `None` if nothing could be read. A row matches if its `text` contains every
-    /// word of `find`, ignoring case.
+    /// `all` is in display order, or `None` if nothing could be read. A row matches if its `text`
+    /// contains every word of `find`, ignoring case.
     fn new(all: Option<Vec<T>>, gaps: Vec<Gap>, find: &str, text: impl Fn(&T) -> String) -> Self {
         let total = all.as_ref().map(Vec::len);
         let find = find.to_lowercase();
@@ -134,8 +136,8 @@ impl Observer {
     }
 }
 
-/// Asks all brokers at once for the `things` that they coordinate. `rows` returns the error code and the rows of
-/// a broker's response. `None`: no broker listed anything.
+/// Asks all brokers at once for the `things` that they coordinate. `rows` returns the error code
+/// and the rows of a broker's response. `None`: no broker listed anything.
 async fn from_all_brokers<R: Request, T>(
     links: &mut Links,
     things: &str,

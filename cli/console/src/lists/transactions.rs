@@ -1,4 +1,5 @@
-//! Transactional IDs, those with an open transaction first, and the search for hanging transactions.
+//! Transactional IDs, those with an open transaction first, and the search for hanging
+//! transactions.
 
 use anyhow::Result;
 use client::transactions::OpenTransaction;

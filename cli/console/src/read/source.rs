@@ -127,7 +127,8 @@ impl Source<'_> {
             return Ok(());
         }
         if let Some(needle) = self.needle {
-            // Most batches do not contain the search text, so check the raw bytes before parsing records.
+            // Most batches do not contain the search text, so check the raw bytes before parsing
+            // records.
             let records = batch.slice(HEADER_BYTES..);
             let records = decompress(header.codec()?, &records, BATCH_BYTES_MAX)?;
             if needle.finder.find(&records).is_none() {

@@ -222,7 +222,8 @@ impl Columns {
         {
             found.remove(&Role::Date);
         }
-        // If the amount is mapped to a column that is named like a unit price, treat it as the price.
+        // If the amount is mapped to a column that is named like a unit price, treat it as the
+        // price.
         if let Some((_, name)) = found.get(&Role::Amount)
             && Role::Price.common_names().contains(&normal(name).as_str())
             && let Some(column) = found.remove(&Role::Amount)

@@ -19,7 +19,8 @@ const HEAD_LINES_MAX: usize = 50;
 /// How many different keys of an NDJSON file are columns.
 const KEYS_MAX: usize = 1000;
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// A sentinel after the last line. Text has no NUL bytes, so a cell that contains it has an unclosed quote.
+/// A sentinel after the last line. Text has no NUL bytes, so a cell that contains it has an
+/// unclosed quote.
 const END: &str = "\0";
 const UNCLOSED_QUOTE: &str = "a quote is never closed; close or remove it";
 
@@ -61,7 +62,8 @@ impl Layout {
             _ => &DELIMITERS,
         };
         let layouts = (0..head.len()).flat_map(|line| delimiters.iter().map(move |it| (line, *it)));
-        // Reversed, because `max_by_key` returns the last of equal elements and the first should win.
+        // Reversed, because `max_by_key` returns the last of equal elements and the first should
+        // win.
         let best = layouts.rev().max_by_key(|(line, delimiter)| {
             // A quoted name may have line breaks.
             let text = head[*line..head.len().min(line + 10)].join("\n");

@@ -38,7 +38,8 @@ struct Theft {
     first_ms: i64,
     purchases: usize,
     pause_ms: f64,
-    /// The range of amounts, as multiples of the customer's mean. `None` picks the cheapest products.
+    /// The range of amounts, as multiples of the customer's mean. `None` picks the cheapest
+    /// products.
     amount_factor: Option<(f64, f64)>,
     new_device: f64,
     new_country: f64,
@@ -52,7 +53,8 @@ pub(super) fn strike(shop: &mut Shoppers, now_ms: i64) {
         return;
     }
     let victim = victim(shop);
-    // Patterns differ in purchases per theft, so pick the one with the fewest purchases to keep their shares even.
+    // Patterns differ in purchases per theft, so pick the one with the fewest purchases to keep
+    // their shares even.
     let start = shop.random.random_range(0..Pattern::ALL.len());
     let place = (0..Pattern::ALL.len())
         .map(|step| (start + step) % Pattern::ALL.len())

@@ -1,10 +1,12 @@
 //! Generates an endless stream of shopper events in event-time order, reproducible from a seed.
 //!
-//! Customers visit by the hour of the day, click by popularity, fill carts, abandon many of them and buy the rest. A
-//! fixed share of all purchases is fraud. Legitimate customers also behave unusually (new phones, travel, gifts, repeat
-//! orders within minutes, shopping at night), so that no detector can separate the two perfectly.
+//! Customers visit by the hour of the day, click by popularity, fill carts, abandon many of them
+//! and buy the rest. A fixed share of all purchases is fraud. Legitimate customers also behave
+//! unusually (new phones, travel, gifts, repeat orders within minutes, shopping at night), so that
+//! no detector can separate the two perfectly.
 //!
-//! The fraud label is returned separately from the event, and the publisher never writes it to a record.
+//! The fraud label is returned separately from the event, and the publisher never writes it to a
+//! record.
 
 mod catalogue;
 mod fraudsters;

@@ -74,7 +74,8 @@ impl Findings {
         }
     }
 
-    /// What clients and tools will see change. The cluster does not know which of them are affected.
+    /// What clients and tools will see change. The cluster does not know which of them are
+    /// affected.
     pub(super) fn of_clients(&mut self, source: Source) {
         if source != Source::Kraft4 {
             self.warnings.push(

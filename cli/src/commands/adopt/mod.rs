@@ -238,7 +238,8 @@ impl Plan {
                 (key, value) => properties.insert(key.trim().into(), value.trim().into()),
             };
         }
-        // Other config provider variables stay unresolved, so that the new files contain no passwords.
+        // Other config provider variables stay unresolved, so that the new files contain no
+        // passwords.
         let mut resolved = config::providers::resolve_all(&properties, config::environment())
             .map_err(|error| Usage::new(format!("{}: {error}", self.config.display())))?;
         properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));

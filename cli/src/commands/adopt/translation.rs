@@ -109,8 +109,8 @@ impl Translation {
         this
     }
 
-    /// Controllers send credentials to brokers, so their connections are encrypted like those between
-    /// brokers. Returns whether they are.
+    /// Controllers send credentials to brokers, so their connections are encrypted like those
+    /// between brokers. Returns whether they are.
     fn add_controller_listener(&mut self) -> bool {
         if self.entry(PROTOCOL_MAP, &self.controller_listener).is_some() {
             self.controller_listener = "JANUS_CONTROLLER".into();
@@ -126,8 +126,8 @@ impl Translation {
         has_tls
     }
 
-    /// Keeps the name, interface and key stores of Kafka's first controller listener. The cluster secret
-    /// replaces SASL there. Returns whether it has TLS.
+    /// Keeps the name, interface and key stores of Kafka's first controller listener. The cluster
+    /// secret replaces SASL there. Returns whether it has TLS.
     fn replace_quorum(&mut self, controllers: &[(i32, String)]) -> bool {
         let names = Vec::from_iter(
             list(&self.all, "controller.listener.names").into_iter().map(listener_name),

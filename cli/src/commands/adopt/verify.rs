@@ -49,7 +49,8 @@ struct Snapshot {
     values: BTreeMap<String, String>,
     /// Offsets that may only increase.
     offsets: BTreeMap<String, i64>,
-    /// The last offset and the CRC of its batch. Compacted topics have none, because compaction rewrites batches.
+    /// The last offset and the CRC of its batch. Compacted topics have none, because compaction
+    /// rewrites batches.
     batches: BTreeMap<String, (i64, u32)>,
 }
 

@@ -1,4 +1,5 @@
-//! Runs sets of experiments: the standard suite, which compares the two modes, and campaigns, which look for bugs.
+//! Runs sets of experiments: the standard suite, which compares the two modes, and campaigns, which
+//! look for bugs.
 
 use anyhow::{Context, Result};
 use lab::experiment::{BuiltIn, CAMPAIGNS, Experiment, Limits, SUITE, Timeouts};
@@ -13,7 +14,8 @@ use crate::output::{Output, Table};
 /// The suite's experiment that is also run with each system's default timeouts.
 const HANGS: &str = "leader-pause";
 const DELIVERED_REPEATS: u32 = 1;
-/// Campaigns are interleaved in this many rounds, so that an interrupted run has covered every kind of fault.
+/// Campaigns are interleaved in this many rounds, so that an interrupted run has covered every kind
+/// of fault.
 const ROUNDS: u32 = 10;
 
 impl Run {
@@ -87,7 +89,8 @@ impl Run {
         Ok(())
     }
 
-    /// Runs many repeats of every kind of fault. Each result is saved immediately, so that `--resume` can continue.
+    /// Runs many repeats of every kind of fault. Each result is saved immediately, so that
+    /// `--resume` can continue.
     pub(super) async fn campaigns(mut self, output: &Output) -> Result<()> {
         let modes = self.mode.unwrap_or(Modes::Both);
         let campaigns = CAMPAIGNS.iter().map(|(name, repeats)| {

@@ -11,8 +11,8 @@ use crate::Unknown;
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
-/// Runs a plan and prints its progress. Ctrl-C stops it gracefully. All runs of a command share `interrupts`, which keeps
-/// a signal that arrives between two of them.
+/// Runs a plan and prints its progress. Ctrl-C stops it gracefully. All runs of a command share
+/// `interrupts`, which keeps a signal that arrives between two of them.
 pub(super) async fn run(
     plan: &Plan,
     interrupts: &mut Interrupts,

@@ -1,6 +1,7 @@
 //! `janus metadata export`: writes JSON lines, a header followed by one record per line.
 //!
-//! Records that describe the metadata store are omitted, so a cluster exports the same records in both modes.
+//! Records that describe the metadata store are omitted, so a cluster exports the same records in
+//! both modes.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! `janus metadata import`: a new cluster gets the topics and the configuration of another one.
 //!
-//! Topics are created empty, with their original topic IDs. To keep the records of a cluster whose metadata is lost,
-//! use `janus mode recover --from`.
+//! Topics are created empty, with their original topic IDs. To keep the records of a cluster whose
+//! metadata is lost, use `janus mode recover --from`.
 
 use std::path::PathBuf;
 
@@ -125,7 +125,8 @@ fn configurations(export: &ClusterImage) -> Vec<(String, Command)> {
     alter.collect()
 }
 
-/// ACLs, DENY first, then users and quotas. Existing users keep their passwords, so the operator is not locked out.
+/// ACLs, DENY first, then users and quotas. Existing users keep their passwords, so the operator is
+/// not locked out.
 fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
     const ACLS_PER_COMMAND: usize = 32;
     let mut acls = export.acls.find(&AclFilter::default());

@@ -1,7 +1,8 @@
-//! `janus metadata verify`: checks that every controller's view of the store matches the active controller's image.
+//! `janus metadata verify`: checks that every controller's view of the store matches the active
+//! controller's image.
 //!
-//! In raft mode each controller has its own copy. In ZooKeeper mode each rereads the ensemble, which detects changes
-//! made by other programs.
+//! In raft mode each controller has its own copy. In ZooKeeper mode each rereads the ensemble,
+//! which detects changes made by other programs.
 
 use std::time::{Duration, Instant};
 

@@ -59,7 +59,8 @@ impl MetadataWatchCommand {
                     }
                 }
             }
-            // Keep retrying, however long the election takes, and continue with the next active controller.
+            // Keep retrying, however long the election takes, and continue with the next active
+            // controller.
             tokio::time::sleep(PAUSE).await;
         }
     }

@@ -115,7 +115,8 @@ impl Input {
     }
 }
 
-/// Decodes a whole file. If it `may_be_binary`, stops at a control character that text would not have.
+/// Decodes a whole file. If it `may_be_binary`, stops at a control character that text would not
+/// have.
 fn first_binary_line(
     file: &File,
     key_separator: &str,

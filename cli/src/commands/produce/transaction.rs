@@ -13,7 +13,8 @@ use super::Deliveries;
 /// If an abort fails, the coordinator aborts at the transaction's timeout.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Begun by the thread that reads the input, and ended by another one, because a read may block for ever.
+/// Begun by the thread that reads the input, and ended by another one, because a read may block for
+/// ever.
 pub(super) struct Transaction {
     id: String,
     timeout: Duration,

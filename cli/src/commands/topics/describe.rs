@@ -1,4 +1,5 @@
-//! `janus topics list` and `describe`: where partitions are, how large, and what is wrong with them.
+//! `janus topics list` and `describe`: where partitions are, how large, and what is wrong with
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +73,8 @@ enum State {
     Healthy,
     /// Fully available, but a replica is out of sync.
     UnderReplicated,
-    /// The ISR is below `min.insync.replicas`. Reads and `acks=1` writes work, but `acks=all` fails.
+    /// The ISR is below `min.insync.replicas`. Reads and `acks=1` writes work, but `acks=all`
+    /// fails.
     UnderMinIsr,
     /// There is no leader, or the leader has no log.
     Offline,

@@ -125,7 +125,8 @@ impl Create {
     }
 }
 
-/// Waits until a new topic has propagated from the controller to the brokers, so that clients can use it.
+/// Waits until a new topic has propagated from the controller to the brokers, so that clients can
+/// use it.
 pub(super) async fn wait_until_visible(
     client: &mut Client,
     name: &str,

@@ -1,4 +1,5 @@
-//! ACLs, users and quotas. `tests/compatibility/authorization.py` compares every API with Apache Kafka.
+//! ACLs, users and quotas. `tests/compatibility/authorization.py` compares every API with Apache
+//! Kafka.
 
 mod enforcement;
 mod persistence;

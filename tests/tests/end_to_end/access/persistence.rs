@@ -1,4 +1,5 @@
-//! ACLs, users and quotas through a mode switch, an export, a recovery, and a migration from and to Kafka.
+//! ACLs, users and quotas through a mode switch, an export, a recovery, and a migration from and to
+//! Kafka.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -52,7 +53,8 @@ fn assert_enforced(cluster: &Cluster) {
     assert!(produce("prices").failure(1).contains("Topic authorization failed"));
 }
 
-/// Asserts that other users cannot reach a file that contains the secret, and counts the files that do contain it.
+/// Asserts that other users cannot reach a file that contains the secret, and counts the files that
+/// do contain it.
 fn private_copies(path: &Path, secret: &[u8], is_reachable: bool) -> usize {
     let Ok(metadata) = path.metadata() else { return 0 };
     let is_reachable = is_reachable && metadata.permissions().mode() & 0o077 != 0;

@@ -153,7 +153,8 @@ impl<'a> Operator<'a> {
 
     fn recover_quorum(&self) {
         let mut steps = steps(RECOVERY, "Lost quorum");
-        // The manual shows a recovery from a broker's copy. That of the surviving controller may be newer.
+        // The manual shows a recovery from a broker's copy. That of the surviving controller may be
+        // newer.
         let of_broker = std::mem::take(&mut steps[2].shown);
         let of_controller = of_broker
             .replace("no responding broker had received", "only lost or silent servers had");

@@ -159,7 +159,8 @@ impl Rules<'_> {
         }
     }
 
-    /// A recovery removes the lost voters from the quorum, so only the brokers' files still list them.
+    /// A recovery removes the lost voters from the quorum, so only the brokers' files still list
+    /// them.
     pub(super) fn missing_voters(&mut self) {
         let (status, seen) = (self.status, self.seen);
         let is_raft = status.mode.as_deref() == Some("raft")
