@@ -13,6 +13,7 @@ ARG JANUS_BUILD=unknown
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/target \
     CARGO_TARGET_DIR=/target cargo build --locked --release --bins \
         -p janus -p janus-broker -p janus-controller -p container \
+ && deploy/packages/licenses >/crates \
  && cd /target/release && install -D -s -t /out janus janus-broker janus-controller janus-server kafka-tools
 
 FROM debian:12-slim
@@ -24,6 +25,8 @@ RUN apt-get update \
  # Data directories of the Janus, Apache, Bitnami and Confluent images, for any container user.
  && install -d -o janus -g root -m 775 /var/lib/janus /bitnami /bitnami/kafka /var/lib/kafka /var/lib/kafka/data
 COPY --from=build /out/ /usr/local/bin/
+COPY --from=build /crates /usr/share/doc/janus-streaming/licenses/
+COPY LICENSE NOTICE /usr/share/doc/janus-streaming/
 COPY deploy/docker/server.properties /etc/janus/
 COPY deploy/docker/scripts/zookeeper-server-start /usr/bin/
 COPY deploy/docker/scripts/configure /etc/confluent/docker/

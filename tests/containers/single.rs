@@ -45,6 +45,18 @@ fn the_labels_name_the_version_and_build_that_the_programs_report() {
 }
 
 #[test]
+fn the_image_has_the_licenses_of_janus_and_its_crates() {
+    for (file, text) in [
+        ("LICENSE", "Apache License"),
+        ("NOTICE", "The Janus authors"),
+        ("licenses/crates", "librdkafka/LICENSES.txt"),
+    ] {
+        let path = format!("/usr/share/doc/janus-streaming/{file}");
+        podman("run --rm janus grep -q").argument(text).argument(path).success();
+    }
+}
+
+#[test]
 fn a_jaas_entry_continues_over_backslashes() {
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     // YAML folds a plain scalar into one line, and keeps the lines of a block scalar.
