@@ -366,7 +366,7 @@ source-test: ## Build from source in a clean Debian 13 root (root)
 	tests/setup/try-source $(lastword $(SUITES)) $(WAYS)
 
 # The programs contain these libraries, so a release first upgrades them.
-LINKED_PACKAGES = libbz2-dev liblz4-dev librocksdb-dev libsnappy-dev libssl-dev libzstd-dev zlib1g-dev
+LINKED_PACKAGES = libbz2-dev liblz4-dev librocksdb-dev libsnappy-dev libssl-dev libstdc++-12-dev libzstd-dev zlib1g-dev
 # With TAG, also checks that the files name the same version.
 release: ## Audit, build and test the files of a release (root, network)
 	mkdir -p $(PACKAGES)
