@@ -29,7 +29,7 @@ COPY --from=build /crates /usr/share/doc/janus-streaming/licenses/
 COPY LICENSE NOTICE /usr/share/doc/janus-streaming/
 COPY deploy/docker/server.properties /etc/janus/
 COPY deploy/docker/scripts/zookeeper-server-start /usr/bin/
-COPY deploy/docker/scripts/configure /etc/confluent/docker/
+COPY deploy/docker/scripts/configure deploy/docker/scripts/run /etc/confluent/docker/
 # Install the Kafka tools and entry points at the paths that those images use.
 RUN mkdir -p /opt/kafka/bin /opt/bitnami/scripts/kafka /etc/kafka/docker \
  && ln -s /opt/kafka /opt/bitnami/kafka \
@@ -39,8 +39,7 @@ RUN mkdir -p /opt/kafka/bin /opt/bitnami/scripts/kafka /etc/kafka/docker \
         ln -s /usr/local/bin/kafka-tools /usr/bin/kafka-$tool; \
     done \
  && ln -s /usr/local/bin/kafka-tools /usr/bin/cub \
- && for server in /opt/bitnami/scripts/kafka/run.sh /etc/kafka/docker/run /etc/confluent/docker/run \
-        /etc/confluent/docker/launch; do \
+ && for server in /opt/bitnami/scripts/kafka/run.sh /etc/kafka/docker/run /etc/confluent/docker/launch; do \
         ln -s /usr/local/bin/janus-server $server; \
     done \
  # The start scripts of Testcontainers edit these files, and write the last one.

@@ -97,3 +97,45 @@ fn kafka_storage_format_sets_the_cluster_id_and_rejects_an_unread_file() {
     let error = podman("run --rm janus").words(&format).words("/tmp/other").run().failure(2);
     assert!(error.contains("does not read /tmp/other"), "{error}");
 }
+
+/// Appends to `configure` and calls `run`, as the SCRAM test of Java's Testcontainers module does.
+fn start_script(user: &str) -> String {
+    format!(
+        "echo 'kafka-storage format --ignore-formatted -t AQEBAQEBAQEBAQEBAQEBAQ \
+         --add-scram {user} -c /etc/kafka/kafka.properties' >> /etc/confluent/docker/configure && \
+         exec /etc/confluent/docker/run"
+    )
+}
+
+#[test]
+fn scram_users_come_from_the_start_script_and_from_the_variable() {
+    let run = podman(
+        "run --detach --publish 127.0.0.1:29095:29095 \
+         --env KAFKA_LISTENERS=INSIDE://:9092,OUTSIDE://:29095 \
+         --env KAFKA_ADVERTISED_LISTENERS=INSIDE://localhost:9092,OUTSIDE://127.0.0.1:29095 \
+         --env KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=INSIDE:PLAINTEXT,OUTSIDE:SASL_PLAINTEXT \
+         --env KAFKA_INTER_BROKER_LISTENER_NAME=INSIDE \
+         --env KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-256 \
+         --env KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1 \
+         --env STORAGE_FORMAT_ARGS=--add-scram=SCRAM-SHA-256=[name=a,password=hunter-a] \
+         janus sh -c",
+    );
+    let id = run.argument(start_script("SCRAM-SHA-256=[name=b,password=hunter-b]")).success();
+    let container = Container(id.trim().to_owned());
+    let log = container.wait_for_log("Kafka Server started");
+    assert!(!log.contains("hunter"), "{log}");
+    for user in ["a", "b"] {
+        let kcat = Program::new("kcat")
+            .words("-L -b 127.0.0.1:29095 -X security.protocol=SASL_PLAINTEXT")
+            .words(&format!("-X sasl.mechanism=SCRAM-SHA-256 -X sasl.username={user}"))
+            .words(&format!("-X sasl.password=hunter-{user}"));
+        assert!(kcat.success().contains("broker 1 at 127.0.0.1:29095"));
+    }
+}
+
+#[test]
+fn an_invalid_scram_user_stops_the_start() {
+    let script = start_script("SCRAM-SHA-256=[password=hunter]");
+    let error = podman("run --rm janus sh -c").argument(script).run().failure(2);
+    assert!(error.contains("--add-scram") && !error.contains("hunter"), "{error}");
+}

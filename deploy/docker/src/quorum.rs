@@ -7,18 +7,8 @@ pub const FORMAT_ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
 /// The value of `--initial-controllers`, as in Bitnami's image.
 pub const INITIAL_CONTROLLERS: &str = "KAFKA_INITIAL_CONTROLLERS";
 /// Kafka's other options, each of which takes a value.
-const IGNORED_OPTIONS: [&str; 10] = [
-    "--add-scram",
-    "-S",
-    "--cluster-id",
-    "-t",
-    "--config",
-    "-c",
-    "--feature",
-    "-f",
-    "--release-version",
-    "-r",
-];
+const IGNORED_OPTIONS: [&str; 8] =
+    ["--cluster-id", "-t", "--config", "-c", "--feature", "-f", "--release-version", "-r"];
 
 /// How a controller without `controller.quorum.voters` gets its first quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,17 +23,30 @@ pub enum InitialQuorum {
     Join,
 }
 
+/// The options in [`FORMAT_ARGUMENTS`] that are not about the quorum.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct OtherOptions {
+    /// The values of `--add-scram`, which contain passwords.
+    pub add_scram: Vec<String>,
+    /// The names of the options that have no effect.
+    pub ignored: Vec<String>,
+}
+
 impl InitialQuorum {
-    /// Reads the values of both variables. Also returns the names of the options that are ignored.
-    pub fn parse(initial_controllers: &str, format_arguments: &str) -> Result<(Self, Vec<String>)> {
-        // YAML folds a list that has one voter per line into "a, b".
-        let arguments = format_arguments.split(',').map(str::trim).collect::<Vec<_>>().join(",");
+    /// Reads the values of both variables.
+    pub fn parse(
+        initial_controllers: &str,
+        format_arguments: &str,
+    ) -> Result<(Self, OtherOptions)> {
         // No error repeats a word: the value of --add-scram has a password.
-        let Some(words) = shlex::split(&arguments) else {
+        let Some(words) = shlex::split(format_arguments) else {
             bail!("{FORMAT_ARGUMENTS}: a quote is not closed");
         };
+        // YAML folds a list that has one voter per line into "a, b".
+        let lists = words.chunk_by(|left, right| left.ends_with(',') || right.starts_with(','));
+        let words: Vec<String> = lists.map(|list| list.concat()).collect();
         let mut words = words.iter().map(String::as_str).enumerate();
-        let (mut quorum, mut ignored) = (Self::Unspecified, Vec::new());
+        let (mut quorum, mut others) = (Self::Unspecified, OtherOptions::default());
         while let Some((index, word)) = words.next() {
             let (option, value) =
                 word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1)));
@@ -57,12 +60,20 @@ impl InitialQuorum {
                     }
                     Self::voters(list)
                 }
+                "--add-scram" | "-S" => {
+                    let user = value.or_else(|| Some(words.next()?.1)).unwrap_or_default();
+                    if !user.contains('[') {
+                        bail!("{FORMAT_ARGUMENTS}: {option} needs MECHANISM=[name=NAME,...]");
+                    }
+                    others.add_scram.push(user.to_owned());
+                    continue;
+                }
                 "--ignore-formatted" | "-g" => continue,
                 _ if IGNORED_OPTIONS.contains(&option) => {
                     if value.is_none() {
                         words.next();
                     }
-                    ignored.push(option.to_owned());
+                    others.ignored.push(option.to_owned());
                     continue;
                 }
                 _ => bail!(
@@ -81,7 +92,7 @@ impl InitialQuorum {
         if !initial_controllers.trim().is_empty() {
             quorum = Self::voters(initial_controllers);
         }
-        Ok((quorum, ignored))
+        Ok((quorum, others))
     }
 
     /// Drops the directory IDs: controllers tell each other theirs.
@@ -108,19 +119,29 @@ mod tests {
             ("", format!("--initial-controllers {list}")),
             ("", format!("-g --initial-controllers={list}")),
             ("", format!("-I '{}'\n", list.replace(',', ",\n  "))),
+            ("", format!("-I {} -g", list.replace(',', " , "))),
             (list, "--standalone".to_owned()),
         ] {
             let parsed = InitialQuorum::parse(variable, &arguments).unwrap();
-            assert_eq!(parsed, (voters.clone(), Vec::new()), "{arguments}");
+            assert_eq!(parsed, (voters.clone(), OtherOptions::default()), "{arguments}");
         }
     }
 
     #[test]
     fn other_options_are_reported_without_their_values() {
         let arguments = "--add-scram 'SCRAM-SHA-256=[name=a,password=b -c]' \"-N\" --feature=x=1";
-        let (quorum, ignored) = InitialQuorum::parse("", arguments).unwrap();
+        let (quorum, others) = InitialQuorum::parse("", arguments).unwrap();
         assert_eq!(quorum, InitialQuorum::Join);
-        assert_eq!(ignored, ["--add-scram", "--feature"]);
+        assert_eq!(others.ignored, ["--feature"]);
+    }
+
+    #[test]
+    fn scram_users_are_kept_as_written() {
+        let user = r#"SCRAM-SHA-256=[name=a,password="b , c"]"#;
+        let arguments = format!("--add-scram '{user}' -S '{user}' --add-scram='{user}'");
+        let (_, others) = InitialQuorum::parse("", &arguments).unwrap();
+        assert_eq!(others.add_scram, [user; 3]);
+        assert!(others.ignored.is_empty());
     }
 
     #[test]
@@ -128,6 +149,8 @@ mod tests {
         for (arguments, reason) in [
             ("-I", "needs ID@"),
             ("-I -g", "needs ID@"),
+            ("-S", "needs MECHANISM"),
+            ("-S secret", "needs MECHANISM"),
             ("-s -N", "only one"),
             ("-I 1@a:1 2@b:1", "word 3 is not"),
             ("'-s -g'", "word 1 is not"),

@@ -3,10 +3,11 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
-use config::Role;
 use config::directory::{self, ClusterId, DirectoryError};
+use config::{LITERAL_VARIABLES, Role};
 use uuid::Uuid;
 
 /// Where images of Kafka keep their data, and where that is below the mount. Ours comes last: it is always
@@ -27,13 +28,15 @@ pub fn data_folder(mounts: &str) -> PathBuf {
 }
 
 /// The folder of one program below `base`, formatted for the cluster. A volume that was made when each
-/// container had one program keeps its data at the top.
+/// container had one program keeps its data at the top. A new controller gets the users in
+/// `add_scram`.
 pub fn prepare(
     base: &Path,
     role: Role,
     both: bool,
     cluster_id: ClusterId,
     node_id: i32,
+    add_scram: &[String],
 ) -> Result<PathBuf> {
     directory::refuse_kafka(base)?;
     let meta = base.join("meta.properties");
@@ -64,11 +67,44 @@ pub fn prepare(
                       the volume's owner";
         return Err(error).with_context(|| format!("cannot create {}; {advice}", folder.display()));
     }
+    if role == Role::Controller && !add_scram.is_empty() {
+        if folder.join("meta.properties").exists() {
+            eprintln!("janus-server: --add-scram has no effect on a formatted volume");
+        } else {
+            format_with_users(&folder, cluster_id, node_id, add_scram)?;
+        }
+    }
     match directory::format(&folder, cluster_id, node_id, Uuid::new_v4()) {
         // Whether it is the right cluster and node is what the program itself looks at.
         Ok(()) | Err(DirectoryError::AlreadyFormatted { .. }) => Ok(folder),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Runs `janus format`, which leaves the directory unformatted if a user is invalid.
+fn format_with_users(
+    folder: &Path,
+    cluster_id: ClusterId,
+    node_id: i32,
+    add_scram: &[String],
+) -> Result<()> {
+    let status = Command::new("janus")
+        .args(["format", "--config=/dev/null"])
+        .arg(format!("--cluster-id={cluster_id}"))
+        .args(add_scram.iter().map(|user| format!("--add-scram={user}")))
+        // The container's variables may name other directories.
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+        .env("KAFKA_NODE_ID", node_id.to_string())
+        .env("KAFKA_LOG_DIRS", folder)
+        .env(LITERAL_VARIABLES, "KAFKA_LOG_DIRS")
+        .stdout(Stdio::null())
+        .status()
+        .context("cannot start janus")?;
+    if !status.success() {
+        bail!("cannot format {} with the users of --add-scram", folder.display());
+    }
+    Ok(())
 }
 
 /// Reads a cluster's id. Kafka takes any text, and Janus an id of 16 bytes: what is none becomes one, the same in
@@ -127,7 +163,7 @@ mod tests {
         let base = volume.path();
         for _ in 0..2 {
             for (role, folder) in [(Role::Broker, "broker"), (Role::Controller, "controller")] {
-                let found = prepare(base, role, true, cluster(), 1).unwrap();
+                let found = prepare(base, role, true, cluster(), 1, &[]).unwrap();
                 assert_eq!(found, base.join(folder));
                 assert!(directory::open(&found, 1, Some(cluster())).is_ok());
             }
@@ -138,20 +174,31 @@ mod tests {
     fn a_volume_of_one_program_stays_as_it_was() {
         let volume = tempfile::tempdir().unwrap();
         directory::format(volume.path(), cluster(), 1, Uuid::new_v4()).unwrap();
-        let found = prepare(volume.path(), Role::Broker, false, cluster(), 1).unwrap();
+        let found = prepare(volume.path(), Role::Broker, false, cluster(), 1, &[]).unwrap();
         assert_eq!(found, volume.path());
-        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1).unwrap_err();
+        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1, &[]).unwrap_err();
         assert!(error.to_string().contains("a single-role container"), "{error}");
+    }
+
+    #[test]
+    fn a_broker_and_a_formatted_controller_get_no_users() {
+        let volume = tempfile::tempdir().unwrap();
+        prepare(volume.path(), Role::Controller, true, cluster(), 1, &[]).unwrap();
+        let users = ["SCRAM-SHA-256=[name=a,password=b]".to_owned()];
+        for role in [Role::Broker, Role::Controller] {
+            let folder = prepare(volume.path(), role, true, cluster(), 1, &users).unwrap();
+            assert!(!folder.join(config::initial_users::FILE).exists());
+        }
     }
 
     #[test]
     fn volumes_of_kafka_are_refused_by_name() {
         let volume = tempfile::tempdir().unwrap();
         fs::write(volume.path().join("meta.properties"), "version=0\nbroker.id=1\n").unwrap();
-        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1).unwrap_err();
+        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1, &[]).unwrap_err();
         assert!(error.to_string().contains("ZooKeeper mode"), "{error}");
         fs::create_dir(volume.path().join("__cluster_metadata-0")).unwrap();
-        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1).unwrap_err();
+        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1, &[]).unwrap_err();
         assert!(error.to_string().contains("KRaft mode"), "{error}");
         assert!(!volume.path().join("broker").exists());
     }

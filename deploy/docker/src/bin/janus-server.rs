@@ -14,7 +14,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::Parser;
 use config::{Role, Settings, setting};
 use container::plan::{Facts, Plan, Program, Trust, plan};
-use container::quorum::{self, InitialQuorum};
+use container::quorum::{self, InitialQuorum, OtherOptions};
 use container::{embedded_zookeeper, secrets, supervisor, volume};
 use uuid::Uuid;
 
@@ -45,6 +45,9 @@ struct Format {
     /// The container's configuration file
     #[arg(short, long, value_name = "FILE")]
     config: String,
+    /// A SCRAM user of the new cluster: 'SCRAM-SHA-512=[name=admin,password=SECRET]'
+    #[arg(short = 'S', long, value_name = "CREDENTIAL")]
+    add_scram: Vec<String>,
     /// Always in effect: a formatted volume is left unchanged
     #[arg(short = 'g', long = "ignore-formatted")]
     _ignore_formatted: bool,
@@ -89,7 +92,7 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
         let found = variables.iter().find(|(variable, _)| variable == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     };
-    let (initial_quorum, ignored) = InitialQuorum::parse(
+    let (initial_quorum, OtherOptions { mut add_scram, ignored }) = InitialQuorum::parse(
         variable(quorum::INITIAL_CONTROLLERS).unwrap_or_default(),
         variable(quorum::FORMAT_ARGUMENTS).unwrap_or_default(),
     )?;
@@ -133,11 +136,16 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     let Plan { programs, trust } = plan(&settings, &facts);
     let mut shared = if format.is_some() { Vec::new() } else { shared(&settings, trust)? };
     shared.extend(replaces_zookeeper.then(|| ("zookeeper.connect", String::new())));
+    add_scram.extend(format.into_iter().flat_map(|it| it.add_scram.clone()));
+    if !add_scram.is_empty() && programs.iter().all(|it| it.role == Role::Broker) {
+        eprintln!("janus-server: warning: --add-scram has no effect without a controller");
+    }
     let both = programs.len() == 2;
     let mut commands = Vec::new();
     for program in &programs {
-        let prepare =
-            |base: &PathBuf| volume::prepare(base, program.role, both, cluster, settings.node_id());
+        let prepare = |base: &PathBuf| {
+            volume::prepare(base, program.role, both, cluster, settings.node_id(), &add_scram)
+        };
         let data: Vec<PathBuf> = program.data.iter().map(prepare).collect::<Result<_>>()?;
         commands.push(command(file, program, &data, &shared));
     }
