@@ -363,7 +363,8 @@ package-test: package ## Try them on Debian 12 and 13, and arm64 under QEMU (roo
 WAYS ?= demo install bundled
 source-test: ## Build from source in a clean Debian 13 root (root)
 	@tests/setup/packages debootstrap git iproute2
-	tests/setup/try-source $(lastword $(SUITES)) $(WAYS)
+	$(MAKE) package ARCHITECTURES=$(HOST_ARCHITECTURE)
+	tests/setup/try-source $(lastword $(SUITES)) $(PACKAGES)/janus-$(VERSION)-linux-$(shell uname -m).tar.gz $(WAYS)
 
 # The programs contain these libraries, so a release first upgrades them.
 LINKED_PACKAGES = libbz2-dev liblz4-dev librocksdb-dev libsnappy-dev libssl-dev libstdc++-12-dev libzstd-dev zlib1g-dev
