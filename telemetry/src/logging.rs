@@ -16,6 +16,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
+use crate::renamed_loggers::with_new_names;
 use crate::{LogLevels, Rotation};
 
 /// What is logged unless `RUST_LOG` says otherwise. openraft's INFO is for its own developers, and it
@@ -51,8 +52,8 @@ pub struct Logging {
 
 /// Begins to log. `RUST_LOG` chooses what is logged.
 pub fn init_logging(logging: &Logging) -> io::Result<()> {
-    let filter =
-        EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
+    let filter = EnvFilter::try_from_default_env()
+        .map_or_else(|_| EnvFilter::new(DEFAULT_FILTER), with_new_names);
     let writer = match &logging.directory {
         None => BoxMakeWriter::new(io::stderr),
         Some(directory) => BoxMakeWriter::new(Mutex::new(Rotation::open(
