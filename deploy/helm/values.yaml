@@ -117,6 +117,9 @@ podMonitor:
   enabled: false
   # The labels by which your Prometheus selects PodMonitors.
   labels: {}
+  # Set this if Prometheus loads deploy/prometheus/kafka-exporter.yml. It renames three offset
+  # metrics for those rules, so without them, the alert and the panel on consumer lag get no data.
+  kafkaExporterRules: false
 
 networkPolicy:
   # Closes the replication, controller and ZooKeeper ports to all but this release's pods.

@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from pathlib import Path
 
 
 def run(command, stdin):
@@ -62,6 +63,17 @@ def optional_resources(chart):
     assert opened == {9092: clients, 9404: None, 9095: None}, opened
 
 
+def metric_relabelings(chart):
+    def endpoint(**values):
+        specs = render(chart, {"podMonitor": {"enabled": True} | values})
+        return specs["PodMonitor", "janus"]["podMetricsEndpoints"][0]
+
+    assert "metricRelabelings" not in endpoint()
+    [rule] = endpoint(kafkaExporterRules=True)["metricRelabelings"]
+    scrape_config = (Path(__file__).resolve().parents[2] / "deploy/prometheus/prometheus.yml").read_text()
+    assert all(f"{key}: {rule[key]}\n" in scrape_config for key in ("regex", "replacement")), rule
+
+
 def invalid_values(chart):
     for values, reason in (
         ({"podTemplate": {"priorityClassName": "high"}}, "priorityClassName"),
@@ -77,4 +89,5 @@ def invalid_values(chart):
 def test(chart):
     pod_templates(chart)
     optional_resources(chart)
+    metric_relabelings(chart)
     invalid_values(chart)

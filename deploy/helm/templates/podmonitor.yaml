@@ -14,6 +14,14 @@ spec:
         - { targetLabel: job, sourceLabels: [__meta_kubernetes_pod_container_name], replacement: janus-$1 }
         # A pod's address changes with every restart.
         - { targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
+      {{- if .Values.podMonitor.kafkaExporterRules }}
+      # The rules of kafka-exporter.yml record these metrics again, for the whole cluster.
+      metricRelabelings:
+        - sourceLabels: [__name__]
+          regex: (kafka_topic_partition_(current|oldest)_offset|kafka_consumergroup_current_offset)
+          targetLabel: __name__
+          replacement: scraped:$1
+      {{- end }}
       {{- if .Values.security.enabled }}
       scheme: https
       tlsConfig:
