@@ -362,7 +362,6 @@ impl Machines {
             .argument(self.root(number))
             .words("sh -euxc")
             .argument(enter)
-            .variable("N", &number.to_string())
             .variable("PATH", "/usr/local/bin:/usr/sbin:/usr/bin")
             .variable("JANUS_BOOTSTRAP", &self.bootstrap)
             .variable("JANUS_SECRET_FILE", "/etc/janus/secret");

@@ -65,7 +65,7 @@ fn brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
             load.mark_fault("a broker's disk is replaced");
             machines.stop_unit(1, "janus-broker");
             machines.shell(1, "rm -r /var/lib/janus/broker").success();
-            machines.follow(1, "disk");
+            format_as_in_runbook(machines, 1, "Lost disk");
             machines.start_unit(1, "janus-broker");
             machines.wait_until_in_sync();
             wait_until_it_flows(load);
@@ -73,13 +73,13 @@ fn brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
             load.mark_fault("a controller's disk is replaced");
             machines.stop_unit(2, "janus-controller");
             machines.shell(2, "rm -r /var/lib/janus/controller").success();
-            machines.follow(2, "controller");
+            format_as_in_runbook(machines, 2, "Lost controller disk");
             machines.start_unit(2, "janus-controller");
             if machines.mode == Mode::Raft {
                 // Restore the third voter: with only two, the restarts below would lose the
                 // majority.
                 eventually("the controller answers", || TcpStream::connect((host(2), 9093)).ok());
-                machines.follow(2, "voter");
+                machines.administer(2, "janus quorum replace 102");
             }
             wait_for_controllers(machines);
             wait_until_it_flows(load);
@@ -218,4 +218,13 @@ fn session_ms(machines: &Machines) -> u64 {
     let text = fs::read_to_string(file).unwrap();
     let key = "broker.session.timeout.ms=";
     text.lines().find_map(|line| line.strip_prefix(key)).unwrap().parse().unwrap()
+}
+
+/// Runs the first block that a runbook has for a machine. The caller stops and starts the server.
+fn format_as_in_runbook(machines: &Machines, number: usize, heading: &str) {
+    let steps = tests::manual::examples("docs/operations/recovery.md");
+    let step = steps.iter().find(|it| it.heading == heading && it.is_for_machine).unwrap();
+    let commands = Vec::from_iter(step.commands.lines().filter(|it| !it.contains("systemctl")));
+    let script = format!("CLUSTER_ID=$(cat /etc/janus/cluster-id)\n{}", commands.join("\n"));
+    machines.administer(number, &script);
 }
