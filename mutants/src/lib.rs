@@ -25,39 +25,44 @@ macro_rules! mutants {
 mutants! {
     /// A leader acknowledges records although fewer replicas than min.insync.replicas have them.
     AcknowledgeBelowMinIsr = "acknowledge-below-min-isr",
-    /// A follower truncates its log to its high watermark, not to the last offset that it shares with the leader.
+    /// A follower truncates its log to its high watermark, not to the last offset that it shares
+    /// with the leader.
     TruncateToHighWatermark = "truncate-to-high-watermark",
-    /// Nobody looks at leader epochs: a follower keeps records that its leader does not have.
+    /// Replicas ignore leader epochs, so a follower keeps records that its leader does not have.
     IgnoreLeaderEpoch = "ignore-leader-epoch",
-    /// A fetch session forgets a partition whose records did not fit into the last answer.
+    /// A fetch session forgets a partition whose records did not fit into the last response.
     ForgetLeftOutPartitions = "forget-left-out-partitions",
-    /// A new leader says where the log ends before its followers have told it how far they are.
+    /// A new leader returns its latest offset before its high watermark has caught up.
     NameTheEndTooEarly = "name-the-end-too-early",
     /// A follower counts as lagging since its last fetch, even if there was nothing to fetch.
     CountRestAsLag = "count-rest-as-lag",
-    /// A leader forgets followers that have caught up and wait until they may join the ISR.
+    /// A leader forgets a follower that has caught up but may not join the ISR yet.
     ForgetWhoWaitsToJoin = "forget-who-waits-to-join",
-    /// A leader that no follower can reach goes on leading, though the others could take over.
+    /// A leader that no follower can reach stays the leader, although a follower could take over.
     LeadWithoutFollowers = "lead-without-followers",
-    /// A broker that hears nothing from its controller goes on sending it signs of life.
+    /// A broker that receives nothing from its controller keeps sending heartbeats.
     KeepUpAppearances = "keep-up-appearances",
-    /// A leader waits for a follower that is cut off, though another one would be enough.
+    /// A leader waits for an unreachable follower, although the rest of the ISR would be enough.
     WaitForCutOff = "wait-for-cut-off",
-    /// A leader whose lease has run out still acknowledges on its own word, though another may lead.
+    /// A leader whose lease has expired acknowledges acks=1 writes without its followers.
     TrustOldLease = "trust-old-lease",
-    /// A leader alone in the ISR believes that nobody can replace it, although eligible replicas can.
+    /// A leader alone in the ISR believes that nobody can replace it, although eligible replicas
+    /// can.
     ForgetEligible = "forget-eligible",
     /// A new leader does not know which batches producers have written already.
     ForgetProducers = "forget-producers",
-    /// A topic's checkpoints outlive it, and count for the next topic of that name.
+    /// The checkpointed offsets of a deleted topic apply to the next topic of that name.
     KeepCheckpointsOfDeleted = "keep-checkpoints-of-deleted",
-    /// A replica whose log does not open gets an empty one, although its records are counted on.
+    /// A replica whose log does not open gets an empty log, although it is in the ISR or the ELR.
     ReplaceUnopened = "replace-unopened",
-    /// A broker deletes a log that the metadata does not assign to it, without proof of a deletion or reassignment.
+    /// A broker deletes a log that the metadata does not assign to it, without proof of a deletion
+    /// or reassignment.
     DeleteOnAbsence = "delete-on-absence",
-    /// A follower truncates below its high watermark when the leader tells it to, and keeps no copy.
+    /// A follower truncates below its high watermark when the leader tells it to, and keeps no
+    /// copy.
     TruncateCommitted = "truncate-committed",
-    /// A recovery keeps the leaders and ISRs of the recovered copy instead of asking the replicas for their log ends.
+    /// A recovery keeps the leaders and ISRs of the recovered copy instead of asking the replicas
+    /// for their log ends.
     TrustOldIsr = "trust-old-isr",
     /// A leader acknowledges records before the sync that flush.messages requires.
     AcknowledgeBeforeFlush = "acknowledge-before-flush",
@@ -67,9 +72,9 @@ mutants! {
     SkipRaftSync = "skip-raft-sync",
     /// An active controller that no broker reaches stays active, though brokers reach another one.
     ControlWithoutBrokers = "control-without-brokers",
-    /// A group's offsets belong to a topic's name: a topic that takes the name of a deleted one takes its offsets, too.
+    /// A recreated topic inherits the committed offsets of the deleted one.
     KeepOffsetsByName = "keep-offsets-by-name",
-    /// A coordinator measures sessions by the wall clock: whoever sets it forward evicts every member of every group.
+    /// A group coordinator times sessions by the wall clock, so a jump forward expires all members.
     TimeSessionsByWallClock = "time-sessions-by-wall-clock",
     /// A transaction coordinator sends markers before the Prepare record is replicated.
     MarkersBeforePrepare = "markers-before-prepare",
@@ -77,17 +82,21 @@ mutants! {
     ServeUnreplicatedLoad = "serve-unreplicated-load",
     /// A new transaction coordinator does not resume the prepared transactions that it loads.
     ForgetPrepareOnLoad = "forget-prepare-on-load",
-    /// A transaction coordinator writes the Complete record, and stops retrying, while a marker is still missing.
+    /// A transaction coordinator writes the Complete record, and stops retrying, while a marker is
+    /// still missing.
     CompleteBeforeLastMarker = "complete-before-last-marker",
-    /// A transaction coordinator does not bump the producer epoch, so requests of the previous epoch are not fenced.
+    /// A transaction coordinator does not bump the producer epoch, so requests of the previous
+    /// epoch are not fenced.
     SkipEpochBump = "skip-epoch-bump",
-    /// A leader appends a verified transactional batch although a marker was appended during the verification.
+    /// A leader appends a verified transactional batch although a marker was appended during the
+    /// verification.
     SkipGuardCheck = "skip-guard-check",
     /// A leader accepts a marker with a stale coordinator epoch or producer epoch.
     AcceptLateMarker = "accept-late-marker",
     /// A leader rejects the retry of a marker that it has already appended.
     RejectRepeatedMarker = "reject-repeated-marker",
-    /// The last stable offset is one too high, which exposes the first batch of an open transaction.
+    /// The last stable offset is one too high, which exposes the first batch of an open
+    /// transaction.
     LsoOffByOne = "lso-off-by-one",
     /// The last stable offset passes a transaction whose marker is not below the high watermark.
     LsoPassesUnreplicatedMarker = "lso-passes-unreplicated-marker",
@@ -117,16 +126,15 @@ mutants! {
     ForgetFollowerWakeUp = "forget-follower-wake-up",
     /// A follower that has left the ISR or lost its lease keeps serving consumers.
     FollowerServesWhenCutOff = "follower-serves-when-cut-off",
-    /// A topic is deleted by its name. When the command is sent again, because a controller died before it
-    /// answered, that may be another topic.
+    /// A topic is deleted by name, so a retry after a controller failover may delete its successor.
     DeleteByName = "delete-by-name",
     /// A controller writes to ZooKeeper without proof that its epoch is still the newest.
     IgnoreOwnEpoch = "ignore-own-epoch",
     /// Servers accept a metadata store that is empty, outdated or foreign.
     TrustAnyStore = "trust-any-store",
-    /// A store that has named its successor takes changes all the same.
+    /// The old metadata store accepts writes after a mode switch was committed.
     WriteToLeftStore = "write-to-left-store",
-    /// A cluster changes its mode before the next store holds everything that was decided.
+    /// A mode switch is committed before the target store has all the metadata.
     LeaveTooEarly = "leave-too-early",
     /// A controller commits a record that the finalized feature level does not allow.
     WriteAboveLevel = "write-above-level",
@@ -136,29 +144,34 @@ mutants! {
     TrustEarlierIncarnation = "trust-earlier-incarnation",
     /// The target of a mode switch starts to serve without the finalized feature levels.
     LoseLevelInSwitch = "lose-level-in-switch",
-    /// A controller sends all brokers the same difference, whichever image each of them has.
+    /// A controller sends all brokers the same metadata delta, whichever image each of them has.
     ShareEveryDifference = "share-every-difference",
-    /// A controller reads who leads in ZooKeeper, and watches it only then: what changes in between is missed.
+    /// A controller reads the controller znode before it sets the watch, and misses a change.
     WatchAfterReading = "watch-after-reading",
-    /// A controller takes the znode of its last session for one of this session.
+    /// A controller mistakes the ephemeral znode of its previous session for a current one.
     TrustLastSession = "trust-last-session",
     /// Recovery accepts a compacted log in which a segment ends before the next one starts.
     TrustCompactedGap = "trust-compacted-gap",
-    /// A follower continues its log although the leader has removed tombstones or markers that it never fetched.
+    /// A follower continues its log although the leader has removed tombstones or markers that it
+    /// never fetched.
     ResumeAfterPurge = "resume-after-purge",
-    /// A replica deletes everything from a corrupt batch on and fetches it again, instead of repairing that batch.
+    /// A replica deletes everything from a corrupt batch on and fetches it again, instead of
+    /// repairing that batch.
     TruncateCorrupt = "truncate-corrupt",
     /// A broker does not report its offline replicas, so the controller elects them.
     ElectOfflineReplica = "elect-offline-replica",
     /// An operator's acceptance of data loss also applies to later elections.
     KeepAcceptedLoss = "keep-accepted-loss",
-    /// A broker copies the replicas of a failed log directory to another one, whether or not they fit.
+    /// A broker copies the replicas of a failed log directory to another one, whether or not they
+    /// fit.
     RepairWithoutSpace = "repair-without-space",
-    /// Unclean recovery does not wait for the replicas that left the ELR because of an unclean shutdown.
+    /// Unclean recovery does not wait for the replicas that left the ELR because of an unclean
+    /// shutdown.
     ForgetLastKnownElr = "forget-last-known-elr",
     /// A leader appends a new producer's batch although it has rejected the previous one.
     ForgetRejectedBatch = "forget-rejected-batch",
-    /// A new leader appends a new producer's second batch although the first went to the previous leader.
+    /// A new leader appends a new producer's second batch although the first went to the previous
+    /// leader.
     AcceptGapAfterFailover = "accept-gap-after-failover",
     /// Compaction replaces segments by a cleaned one that it has not synced.
     SwapBeforeSync = "swap-before-sync",

@@ -4,7 +4,8 @@
 //! ```no_run
 //! # async fn example() -> anyhow::Result<()> {
 //! use lab::load::{Load, LoadOptions};
-//! let load = Load::start(LoadOptions::new("localhost:9092", "orders")).await?;
+//! let bootstrap = client::Bootstrap::plaintext("localhost:9092");
+//! let load = Load::start(LoadOptions::new(&bootstrap, "orders")).await?;
 //! load.mark_fault("kill broker 1");
 //! // ... break something, wait ...
 //! let report = load.stop_and_check().await?;
