@@ -225,6 +225,13 @@ groups:
         annotations:
           summary: "Failed fetch requests per second on {{ $labels.instance }}: {{ $value }}"
           action: "See kafka_network_requestmetrics_errors_total for the error codes."
+      - alert: UnsupportedRequests
+        expr: increase(janus_unsupported_requests_total[10m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A client keeps sending requests that {{ $labels.instance }} does not support"
+          action: "Search the broker's log for `is not supported`, and upgrade the client that it names."
       - alert: ProduceSlow
         expr: >-
           histogram_quantile(0.99,

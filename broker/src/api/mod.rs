@@ -111,6 +111,9 @@ impl Reply {
     }
 }
 
+/// A longer client ID is truncated in the log.
+const LOGGED_CLIENT_ID_BYTES: usize = 200;
+
 /// Decodes one request frame and starts to handle it.
 pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Reply {
     let (request_bytes, budget) = (frame.len(), Budget::new(broker, caller));
@@ -126,7 +129,13 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
             return kafka::unsupported_api_versions(correlation_id)
                 .map_or_else(|error| Reply::Close(error.to_string()), Reply::Now);
         }
-        return Reply::Close(format!("{key} version {version} is not supported"));
+        broker.metrics.requests.unsupported.increment();
+        let client_id = client_id.as_deref().unwrap_or_default();
+        let client_id = &client_id[..client_id.floor_char_boundary(LOGGED_CLIENT_ID_BYTES)];
+        return Reply::Close(format!(
+            "{key} version {version} is not supported (client ID {client_id:?}); see \
+             docs/reference/compatibility.md"
+        ));
     }
     let is_diagnostic =
         matches!(key, ApiKey::ApiVersions | ApiKey::DescribeCluster | ApiKey::DescribeQuorum);

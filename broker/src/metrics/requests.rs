@@ -24,6 +24,8 @@ pub struct Requests {
     follower_fetches: Row,
     /// Indexed like [`COUNTED_ERRORS`], then by error code + 1.
     errors: [Vec<Counter>; COUNTED_ERRORS.len()],
+    /// Requests whose API or version is not served. Each closes its connection.
+    pub unsupported: Counter,
 }
 
 #[derive(Debug, Default)]
@@ -48,6 +50,7 @@ impl Default for Requests {
             rows: SERVED.iter().map(|_| Row::default()).collect(),
             follower_fetches: Row::default(),
             errors: std::array::from_fn(|_| counters()),
+            unsupported: Counter::default(),
         }
     }
 }
@@ -98,6 +101,9 @@ impl Requests {
     }
 
     pub fn write(&self, page: &mut Page) {
+        let name = "janus_unsupported_requests_total";
+        let help = "Requests with an API or version that is not served";
+        page.family(name, Kind::Counter, help).sample(&[], self.unsupported.get());
         let name = "kafka_network_requestmetrics_requests_total";
         let mut family = page.family(name, Kind::Counter, "Requests");
         for (request, row) in self.used() {

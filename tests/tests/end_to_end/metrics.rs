@@ -2,6 +2,8 @@
 //! exist.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 
 use tests::manual::{assert_generated, table};
@@ -262,6 +264,21 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
                 asked.iter().filter(|name| !shown.contains(name.as_str())).collect();
             assert!(missing.is_empty(), "{file} asks for what no server shows: {missing:?}");
         }
+    });
+}
+
+#[test]
+fn a_client_that_is_too_old_is_counted_and_named() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
+        let mut socket = TcpStream::connect(cluster.bootstrap.split(',').next().unwrap()).unwrap();
+        // The header of ListOffsets version 0.
+        socket.write_all(b"\0\0\0\x11\0\x02\0\0\0\0\0\x01\0\x07burrow\n").unwrap();
+        assert_eq!(socket.read(&mut [0]).unwrap(), 0);
+        assert_eq!(sum(&scrape(cluster), "janus_unsupported_requests_total", &[]), 1.0);
+        let line = r#"ListOffsets version 0 is not supported (client ID "burrow\n")"#;
+        eventually("the client is logged", || {
+            cluster.logs().into_iter().find(|it| it.1.contains(line))
+        });
     });
 }
 
