@@ -21,7 +21,11 @@ use crate::system_calls;
 /// at ERROR. The mutant `share-every-difference` verifies that this detection still works.
 const FOLLOWS_CONTROLLER: &str = "janus_broker::control::session";
 
+/// The log target under which a broker asks its operator to decide about a halted follower.
+const HALTS: &str = "janus_broker::replica::halted";
+
 static WRONG_METADATA: Mutex<Option<String>> = Mutex::new(None);
+static HALTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Sets up logging for this process. `JANUS_LOG` selects the printed lines, and does not affect [`wrong_metadata`].
 pub fn begin() {
@@ -32,7 +36,8 @@ pub fn begin() {
         .with_filter(
             EnvFilter::try_from_env("JANUS_LOG").unwrap_or_else(|_| EnvFilter::new("off")),
         );
-    let heard = Listener.with_filter(Targets::new().with_target(FOLLOWS_CONTROLLER, Level::ERROR));
+    let errors = [FOLLOWS_CONTROLLER, HALTS].map(|target| (target, Level::ERROR));
+    let heard = Listener.with_filter(Targets::from_iter(errors));
     tracing_subscriber::registry().with(printed).with(heard).init();
 }
 
@@ -51,13 +56,25 @@ pub fn wrong_metadata() -> Option<String> {
     WRONG_METADATA.lock().expect("nothing panics while it holds the lock").clone()
 }
 
-/// Captures the log line that [`wrong_metadata`] returns.
+/// The partitions, as `TOPIC-INDEX`, for which a broker has logged a halt since the last call.
+pub fn take_halted() -> Vec<String> {
+    std::mem::take(&mut HALTED.lock().expect("nothing panics while it holds the lock"))
+}
+
+/// Captures the log lines for [`wrong_metadata`] and [`take_halted`].
 struct Listener;
 
 impl<S: Subscriber> Layer<S> for Listener {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut said = Message(String::new());
         event.record(&mut said);
+        if event.metadata().target() == HALTS {
+            let partition = said.0.split_once(": stopped replicating").map(|it| it.0.to_owned());
+            return HALTED
+                .lock()
+                .expect("nothing panics while it holds the lock")
+                .extend(partition);
+        }
         let mut first = WRONG_METADATA.lock().expect("nothing panics while it holds the lock");
         first.get_or_insert(said.0);
     }

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use metadata::features::DATA_SAFETY;
+
 use super::corruption::Corruption;
 use super::losses::{Loss, Losses};
 use super::{Faults, node_of};
@@ -11,6 +13,7 @@ use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Machine, Trouble};
 use crate::judge::{Evidence, LogId, excuse_destroyed, now};
 use crate::kernel::{MILLISECOND, NodeId, PowerCutTrigger, SECOND, Time, used_bytes};
+use crate::logs;
 use crate::system_calls::kernel;
 
 /// How long a power cut trigger stays armed.
@@ -29,6 +32,9 @@ pub(super) struct Storage {
     armed: Vec<(NodeId, Time)>,
     /// Whether a fault has destroyed data since the last review.
     has_destroyed: bool,
+    /// The partitions, as `TOPIC-INDEX`, that had an unclean election at feature level 1. Nothing
+    /// stores it, so a follower that returns after a controller failover needs the operator.
+    unproven_elections: BTreeSet<String>,
     /// The brokers that have had I/O errors. They may run without one of their log directories.
     pub(super) failed_disks: BTreeSet<NodeId>,
 }
@@ -133,7 +139,8 @@ impl Faults {
     /// Suspends the guarantee of partitions that have lost more than the failure model allows, and opens an incident
     /// for the operator.
     pub(super) fn review_losses(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
-        let Storage { history, losses, corruption, has_destroyed, .. } = &mut self.storage;
+        let Storage { history, losses, corruption, has_destroyed, unproven_elections, .. } =
+            &mut self.storage;
         let mut exposed = cluster.metadata.take_unclean_elections();
         if !history.overlap {
             return;
@@ -143,6 +150,15 @@ impl Faults {
         exposed.retain(|log| name(log).is_some_and(|it| history.allows_unclean_election(it)));
         if !exposed.is_empty() {
             evidence.reached.add("unclean-election");
+        }
+        if image.level() < DATA_SAFETY {
+            let names = exposed.iter().filter_map(|log| Some(format!("{}-{}", name(log)?, log.1)));
+            unproven_elections.extend(names);
+        }
+        if !self.incident.is_open()
+            && logs::take_halted().iter().any(|it| unproven_elections.contains(it))
+        {
+            self.incident.report_loss();
         }
         let has_destroyed = std::mem::take(has_destroyed);
         for (log, topic) in corruption.unrepairable(cluster, has_destroyed) {
