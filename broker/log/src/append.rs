@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use mutants::Mutant;
 use records::{
     BatchError, BatchHeader, ControlRecord, NO_TIMESTAMP, TimestampType, batches, max_timestamp,
@@ -370,15 +370,13 @@ impl Log {
 ///
 /// The buffer stays in the tail cache, which accounts only for its length. It must therefore not
 /// retain a much larger allocation, such as a 1 MiB request that contains one small batch.
-fn own(record_set: Bytes) -> Vec<u8> {
-    if !record_set.is_unique() {
-        return record_set.to_vec();
+fn own(record_set: Bytes) -> BytesMut {
+    let mut bytes = BytesMut::from(record_set);
+    // This succeeds if much of the allocation is unused, after the batch or before it.
+    match bytes.try_reclaim(bytes.len() / 8) {
+        true => BytesMut::from(&bytes[..]),
+        false => bytes,
     }
-    let mut bytes = Vec::from(record_set);
-    if bytes.capacity() > 2 * bytes.len() {
-        bytes.shrink_to_fit();
-    }
-    bytes
 }
 
 /// Copies a small fetched record set so that it does not retain the whole response buffer. A large
@@ -403,19 +401,19 @@ mod tests {
 
     #[test]
     fn a_small_batch_does_not_keep_the_request_alive() {
-        let request = Bytes::from(vec![7; 1 << 20]);
-        let batch = request.slice(1000..1200);
-        drop(request);
-        let owned = own(batch);
-        assert_eq!(owned, [7; 200]);
-        assert!(owned.capacity() <= 400, "{}", owned.capacity());
+        for start in [0, 1000, (1 << 20) - 200] {
+            let batch = Bytes::from(vec![7; 1 << 20]).slice(start..start + 200);
+            let owned = Vec::from(own(batch));
+            assert_eq!(owned, [7; 200]);
+            assert!(owned.capacity() <= 400, "{}", owned.capacity());
+        }
     }
 
     #[test]
     fn a_batch_that_is_most_of_its_request_is_not_copied() {
-        let request = Bytes::from(vec![7; 1 << 20]);
-        let start = request.as_ptr();
-        let owned = own(request);
+        let batch = Bytes::from(vec![7; 1 << 20]).slice(60..(1 << 20) - 10);
+        let start = batch.as_ptr();
+        let owned = own(batch);
         assert_eq!(owned.as_ptr(), start);
     }
 }

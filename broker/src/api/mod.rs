@@ -111,9 +111,6 @@ impl Reply {
     }
 }
 
-/// A longer client ID is truncated in the log.
-const LOGGED_CLIENT_ID_BYTES: usize = 200;
-
 /// Decodes one request frame and starts to handle it.
 pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Reply {
     let (request_bytes, budget) = (frame.len(), Budget::new(broker, caller));
@@ -130,8 +127,7 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
                 .map_or_else(|error| Reply::Close(error.to_string()), Reply::Now);
         }
         broker.metrics.requests.unsupported.increment();
-        let client_id = client_id.as_deref().unwrap_or_default();
-        let client_id = &client_id[..client_id.floor_char_boundary(LOGGED_CLIENT_ID_BYTES)];
+        let client_id: &str = &caller.client_id(&client_id.unwrap_or_default());
         return Reply::Close(format!(
             "{key} version {version} is not supported (client ID {client_id:?}); see \
              docs/reference/compatibility.md"
@@ -289,6 +285,8 @@ impl UndecodedRequest {
             Err(error) => return Reply::Close(format!("{} v{version}: {error}", R::NAME)),
         };
         context.request_elements = body.elements();
+        // The log can take over the frame of a Produce request once nothing else refers to it.
+        drop(body);
         let is_slow = charge.is_some();
         let mut responder = Responder { correlation_id, version, amendment: None, meter, charge };
         let authorize_and_run = move || {

@@ -27,6 +27,7 @@ use super::produce_verification::Guards;
 use super::rejected_batches::BatchId;
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::limits::SHARED_FRAME_BYTES;
 use crate::metrics::Traffic;
 use crate::replica::{Acknowledge, Completion, ReplicaError, is_internal};
 
@@ -85,7 +86,11 @@ pub(super) fn produce(
     let (mut slot, mut awaits_flush) = (0, false);
     let mut responses = Vec::with_capacity(request.topic_data.len());
     let mut batches = Vec::with_capacity(slots);
-    for topic in request.topic_data {
+    for mut topic in request.topic_data {
+        if context.request_bytes > SHARED_FRAME_BYTES {
+            // The name is a slice of the frame, and would force the log to copy the batch.
+            topic.name = Str::from(&*topic.name);
+        }
         let found = find_topic(&image, &topic.name, topic.topic_id);
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {

@@ -4,6 +4,12 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::limits::{READ_BYTES_MAX, READ_BYTES_MIN, SHARED_FRAME_BYTES};
 
+/// After a frame of this size, the next one is also read straight into its own buffer. For smaller
+/// frames, a system call each would cost more than copying them out of a shared buffer.
+const DIRECT_FRAME_BYTES: usize = 64 << 10;
+/// The read of a large frame also takes the length and the API key of the next one.
+const LOOKAHEAD_BYTES: usize = 6;
+
 /// Buffers the received bytes of a connection until they form a complete frame.
 #[derive(Debug)]
 pub(super) struct Frames {
@@ -36,7 +42,7 @@ impl Frames {
         match &mut self.large {
             Some((frame, length)) => {
                 // Grow with the bytes actually received, not with the declared length.
-                let missing = *length - frame.len();
+                let missing = length.saturating_sub(frame.len());
                 let step = missing.min(frame.len().max(READ_BYTES_MAX));
                 if frame.capacity() == frame.len() {
                     frame.reserve(step);
@@ -88,6 +94,9 @@ impl Frames {
 
     /// Returns the next frame without its length prefix, once all `length` bytes have arrived.
     pub(super) fn next(&mut self, length: usize) -> Option<Bytes> {
+        if length >= DIRECT_FRAME_BYTES {
+            self.read_bytes = READ_BYTES_MIN;
+        }
         if let Some((frame, length)) = &mut self.large {
             if frame.len() < *length {
                 return None;
@@ -104,7 +113,8 @@ impl Frames {
         }
         if length > SHARED_FRAME_BYTES {
             self.buffer.advance(4);
-            let mut frame = BytesMut::with_capacity(length.min(READ_BYTES_MAX * 4));
+            let mut frame =
+                BytesMut::with_capacity(length.min(READ_BYTES_MAX * 4) + LOOKAHEAD_BYTES);
             frame.extend_from_slice(&self.buffer);
             self.buffer = BytesMut::new();
             self.large = Some((frame, length));
@@ -159,6 +169,23 @@ mod tests {
             assert_eq!(found.iter().map(Bytes::len).collect::<Vec<_>>(), sizes);
             assert!(found.iter().enumerate().all(|(i, it)| it.iter().all(|b| *b == i as u8)));
         }
+    }
+
+    #[test]
+    fn each_large_frame_takes_one_read_and_owns_its_buffer() {
+        let stream = frame(DIRECT_FRAME_BYTES, 1).repeat(10);
+        let (mut frames, mut unread, mut reads) = (Frames::new(100 << 20), &stream[..], 0);
+        while !unread.is_empty() {
+            let space = frames.space();
+            let count = (space.capacity() - space.len()).min(unread.len());
+            space.extend_from_slice(unread.split_off(..count).unwrap());
+            frames.filled(count);
+            reads += 1;
+            while let Some(frame) = next(&mut frames) {
+                assert!(frame.is_unique());
+            }
+        }
+        assert_eq!(reads, 11);
     }
 
     #[test]
