@@ -17,6 +17,7 @@ use self::topic::Topic;
 use crate::cluster::Cluster;
 use crate::machine::{Meter, Usage, tick_s};
 use crate::pages::{BYTES_PER_SENT_BYTE, SparePages};
+use crate::probe::Afterwards;
 use crate::scenario::{Metric, Replay};
 use crate::workload::{Measured, Sizes};
 
@@ -34,6 +35,8 @@ the stored CRC of every batch, and the contents of the first batch of each parti
 
 /// How many times `replay-catch-up` reads the whole topic.
 const READ_PASSES: u64 = 4;
+/// Brokers delete files in the background, which must not count toward the next measurement.
+const DELETION_TIME: Duration = Duration::from_secs(2);
 /// A resumed controller may fence a broker and unfence it, which needs a heartbeat or two.
 const RESUME_TIME: Duration = Duration::from_secs(5);
 
@@ -146,6 +149,9 @@ async fn run(
         passes = READ_PASSES;
     }
     topic.delete().await?;
+    if matches!(sizes.afterwards, Afterwards::Delete) {
+        tokio::time::sleep(DELETION_TIME).await;
+    }
     let records = (assignments.iter().map(Assignment::records).sum::<u64>() * passes) as f64;
     Ok(Outcome { records, bytes: records * value_bytes as f64, usage })
 }
