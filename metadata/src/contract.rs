@@ -394,6 +394,7 @@ pub fn states() -> PartitionStates {
         read_only: vec![2],
         last_known_elr: vec![1, 4],
         removed: vec![RemovedReplica { broker: 5, leader_epoch: 6 }],
+        unreconciled: Vec::new(),
         unclean_epoch: Some(7),
     })
 }

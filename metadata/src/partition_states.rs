@@ -32,6 +32,10 @@ pub struct ReplicaStates {
     pub removed: Vec<RemovedReplica>,
     /// The leader epoch that the last unclean election started.
     pub unclean_epoch: Option<i32>,
+    /// Replicas that have not been in the ISR since the last eligible replica shut down uncleanly.
+    /// They may have committed records that it has lost. Stored as part of `removed`.
+    #[serde(skip)]
+    pub unreconciled: Vec<BrokerId>,
 }
 
 /// Proof that the replica on `broker` was removed by the change that started `leader_epoch`.
@@ -39,6 +43,13 @@ pub struct ReplicaStates {
 pub struct RemovedReplica {
     pub broker: BrokerId,
     pub leader_epoch: i32,
+}
+
+impl RemovedReplica {
+    /// No record precedes this leader epoch, so such a proof lets a broker delete only an empty log.
+    pub const KEEP_RECORDS: i32 = 0;
+    /// The leader epoch of a stored entry that stands for a member of `unreconciled`.
+    const UNRECONCILED: i32 = i32::MIN;
 }
 
 /// Immutable, shared [`ReplicaStates`]. Empty states have one representation, without an
@@ -52,6 +63,7 @@ static EMPTY: ReplicaStates = ReplicaStates {
     last_known_elr: Vec::new(),
     removed: Vec::new(),
     unclean_epoch: None,
+    unreconciled: Vec::new(),
 };
 
 impl PartitionStates {
@@ -117,13 +129,21 @@ impl Deref for PartitionStates {
 
 impl Serialize for PartitionStates {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        ReplicaStates::serialize(self, to)
+        let (mut stored, leader_epoch) = (ReplicaStates::clone(self), RemovedReplica::UNRECONCILED);
+        stored.removed.extend(
+            self.unreconciled.iter().map(|&broker| RemovedReplica { broker, leader_epoch }),
+        );
+        stored.serialize(to)
     }
 }
 
 impl<'de> Deserialize<'de> for PartitionStates {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        ReplicaStates::deserialize(from).map(Self::from)
+        let mut states = ReplicaStates::deserialize(from)?;
+        let marked =
+            states.removed.extract_if(.., |it| it.leader_epoch == RemovedReplica::UNRECONCILED);
+        states.unreconciled = marked.map(|it| it.broker).collect();
+        Ok(states.into())
     }
 }
 
@@ -133,5 +153,19 @@ pub(crate) fn if_named<'de, D: Deserializer<'de>>(from: D) -> Result<PartitionSt
     match from.is_human_readable() {
         true => PartitionStates::deserialize(from),
         false => Ok(PartitionStates::default()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreconciled_replica_is_stored_as_a_removal_with_the_lowest_epoch() {
+        let states =
+            PartitionStates::from(ReplicaStates { unreconciled: vec![3], ..EMPTY.clone() });
+        let stored = [0, 0, 0, 1, 6, 0xff, 0xff, 0xff, 0xff, 0x0f, 0];
+        assert_eq!(postcard::to_extend(&states, Vec::new()).unwrap(), stored);
+        assert_eq!(postcard::from_bytes::<PartitionStates>(&stored).unwrap(), states);
     }
 }

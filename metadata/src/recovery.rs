@@ -16,7 +16,8 @@ use crate::log_report::LogReports;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{
     BrokerId, BrokerIds, ClusterImage, Config, ConfigResource, ControllerEpoch, DeletionCause,
-    Partition, Position, ProducerIds, Record, ReplicaStates, Store, Topic, TopicPartition, Uuid,
+    Partition, Position, ProducerIds, Record, RemovedReplica, ReplicaStates, Store, Topic,
+    TopicPartition, Uuid,
 };
 
 /// How far a recovery advances epochs. No partition changes this often between the time of a copy
@@ -174,9 +175,17 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
             } else {
                 it.without_isr()
             };
-            // The other states may be outdated. Brokers report theirs again, and removed replicas
-            // are dropped for the same reason as the proofs below.
-            let states = ReplicaStates { unclean_epoch: it.unclean_epoch(), ..Default::default() };
+            // Keep only the states that forbid a deletion. The others may be outdated, like the
+            // proofs below, and brokers report theirs again.
+            let removed = it.states.removed.iter().copied();
+            let states = ReplicaStates {
+                unclean_epoch: it.unclean_epoch(),
+                removed: removed
+                    .filter(|it| it.leader_epoch == RemovedReplica::KEEP_RECORDS)
+                    .collect(),
+                unreconciled: it.states.unreconciled.clone(),
+                ..Default::default()
+            };
             Record::from(Partition {
                 states: states.into(),
                 leader_epoch: skip(it.leader_epoch),
@@ -202,7 +211,7 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
 mod tests {
     use super::*;
     use crate::contract::partition;
-    use crate::{Controller, ModeRecord, RemovedReplica};
+    use crate::{Controller, ModeRecord};
 
     #[test]
     fn the_position_of_a_store_is_that_of_its_contents() {

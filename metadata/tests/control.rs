@@ -457,6 +457,7 @@ fn partition(it: &Partition) -> String {
         ("offline", it.states.offline.as_slice()),
         ("read_only", it.states.read_only.as_slice()),
         ("last_known_elr", it.states.last_known_elr.as_slice()),
+        ("unreconciled", it.states.unreconciled.as_slice()),
     ] {
         if !list.is_empty() {
             out += &format!(" {name}={list:?}");

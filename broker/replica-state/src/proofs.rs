@@ -83,9 +83,9 @@ impl Proofs {
         let key = (log.topic_id, log.partition);
         let topic = image.topic_by_id(&log.topic_id);
         let partition = topic.and_then(|topic| image.partition(&topic.name, log.partition));
-        // From `janus.version` 4 on, the partition holds proofs too.
+        // From `janus.version` 4 on, the partition holds proofs too. They are of the last removal.
         let removal_epoch =
-            self.reassigned.get(&key).copied().max(partition.and_then(|it| it.removal_epoch(me)));
+            partition.and_then(|it| it.removal_epoch(me)).or(self.reassigned.get(&key).copied());
         let unclean_epoch =
             self.unclean.get(&key).copied().max(partition.and_then(|it| it.unclean_epoch()));
         let was_moved = log.last_epoch < removal_epoch;
@@ -156,6 +156,8 @@ mod tests {
         assert_eq!(disposal(&with(1, 5, None), &[unclean], LOG), Disposal::Keep);
         let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 5 };
         assert_eq!(disposal(&with(4, 5, Some(4)), &[moved], LOG), Disposal::Keep);
+        let unreconciled = with(1, RemovedReplica::KEEP_RECORDS, None);
+        assert_eq!(disposal(&unreconciled, &[moved], LOG), Disposal::Keep);
     }
 
     #[test]

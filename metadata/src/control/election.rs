@@ -151,7 +151,13 @@ pub(super) fn change(
     if after.leader != before.leader || replica_removed || replica_lost {
         after.leader_epoch += 1;
     }
-    replica_states::update(rules.state, before, &mut after, min_insync_replicas);
+    replica_states::update(
+        rules.state,
+        before,
+        &mut after,
+        min_insync_replicas,
+        rules.stopped_uncleanly,
+    );
     if is_unclean {
         replica_states::record_unclean_election(rules.state, &mut after);
     }

@@ -23,7 +23,7 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
                     unclean_recovery::elect(image, *topic_id, partition, reports)?
                 };
                 let min_isr = state.min_insync_replicas(&after);
-                replica_states::update(state, partition, &mut after, min_isr);
+                replica_states::update(state, partition, &mut after, min_isr, None);
                 if after.recovering && after.leader.is_some() {
                     replica_states::record_unclean_election(state, &mut after);
                 }

@@ -10,7 +10,13 @@ use crate::{BrokerId, Partition, RemovedReplica, ReplicaStates};
 const REMOVED_MAX: usize = 8;
 
 /// Updates the states for the change from `before` to `after`, which has its final leader epoch.
-pub(super) fn update(state: State<'_>, before: &Partition, after: &mut Partition, min_isr: usize) {
+pub(super) fn update(
+    state: State<'_>,
+    before: &Partition,
+    after: &mut Partition,
+    min_isr: usize,
+    stopped_uncleanly: Option<BrokerId>,
+) {
     if state.image.level() < REPLICA_STATES {
         return;
     }
@@ -31,15 +37,38 @@ pub(super) fn update(state: State<'_>, before: &Partition, after: &mut Partition
         states.last_known_elr.clear();
     }
 
-    // An active broker learns of a removal at once, so a global deletion proof lasts long enough.
+    let mut eligible = after.isr.iter().chain(&after.elr).peekable();
+    let may_have_lost_records =
+        eligible.peek().is_some() && eligible.all(|id| stopped_uncleanly == Some(*id));
+    let is_unreconciled = |id: &BrokerId| match may_have_lost_records {
+        true => stopped_uncleanly != Some(*id),
+        false => !after.isr.contains(id) && may_have_last_copy(before, *id),
+    };
+    states.unreconciled = after.replicas.iter().copied().filter(is_unreconciled).collect();
+
     states.removed.retain(|it| !is_replica(&it.broker));
-    let removed = before.replicas.iter().copied().filter(|id| !is_replica(id));
-    let missed = removed.filter(|id| !state.image.is_active(*id));
-    let leader_epoch = after.leader_epoch;
-    states.removed.extend(missed.map(|broker| RemovedReplica { broker, leader_epoch }));
+    if may_have_lost_records {
+        // The crash may have preceded these removals, whose brokers may still have their logs.
+        states.removed.iter_mut().for_each(|it| it.leader_epoch = RemovedReplica::KEEP_RECORDS);
+    }
+    for &broker in before.replicas.iter().filter(|id| !is_replica(id)) {
+        let leader_epoch = match is_unreconciled(&broker) {
+            true => RemovedReplica::KEEP_RECORDS,
+            // An active broker learns of a removal at once, so a global proof lasts long enough.
+            false if state.image.is_active(broker) => continue,
+            false => after.leader_epoch,
+        };
+        states.removed.push(RemovedReplica { broker, leader_epoch });
+    }
     let excess = states.removed.len().saturating_sub(REMOVED_MAX);
     states.removed.drain(..excess);
     after.states = states.into();
+}
+
+/// Whether a present or former replica may have committed records that the leader has lost.
+fn may_have_last_copy(partition: &Partition, id: BrokerId) -> bool {
+    partition.states.unreconciled.contains(&id) && !partition.isr.contains(&id)
+        || partition.removal_epoch(id) == Some(RemovedReplica::KEEP_RECORDS)
 }
 
 /// Records that the leader of `partition` was just elected uncleanly. Its log now defines the

@@ -158,15 +158,17 @@ fn partition() -> impl Strategy<Value = Partition> {
 fn states() -> impl Strategy<Value = PartitionStates> {
     let brokers = || vec(id(), 0..2);
     let removed = (id(), id()).prop_map(|it| RemovedReplica { broker: it.0, leader_epoch: it.1 });
-    let states = (brokers(), brokers(), brokers(), vec(removed, 0..2), option::of(id())).prop_map(
-        |(offline, read_only, last_known_elr, removed, unclean_epoch)| ReplicaStates {
-            offline,
-            read_only,
-            last_known_elr,
-            removed,
-            unclean_epoch,
-        },
-    );
+    let states = (brokers(), brokers(), brokers(), vec(removed, 0..2), option::of(id()), brokers())
+        .prop_map(|(offline, read_only, last_known_elr, removed, unclean_epoch, unreconciled)| {
+            ReplicaStates {
+                offline,
+                read_only,
+                last_known_elr,
+                removed,
+                unclean_epoch,
+                unreconciled,
+            }
+        });
     option::of(states).prop_map(|it| PartitionStates::from(it.unwrap_or_default()))
 }
 
