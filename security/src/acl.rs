@@ -10,7 +10,7 @@ use crate::principal::Principal;
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
-/// As a literal resource name or as a host, matches all.
+/// The literal resource name or host that matches every resource or host.
 pub const WILDCARD: &str = "*";
 
 /// Defines an enum with its codes in the Kafka protocol. The variants are spelled as in Kafka's znodes.
@@ -37,7 +37,7 @@ macro_rules! coded {
             }
         }
 
-        /// Ignores case, dashes and underscores.
+        /// Parses a variant's name, ignoring case, dashes and underscores.
         impl std::str::FromStr for $name {
             type Err = AclError;
 

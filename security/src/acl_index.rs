@@ -53,7 +53,7 @@ impl Acls {
         })
     }
 
-    /// The patterns that have other entries in `next`. The cost follows what changed.
+    /// The resource patterns whose ACLs differ in `next`. The cost is proportional to the changes.
     pub fn changed(&self, next: &Self) -> Vec<ResourcePattern> {
         let (mut changed, empty) = (Vec::new(), ByName::new());
         let added = next.0.keys().filter(|kind| !self.0.contains_key(*kind));
@@ -125,8 +125,8 @@ fn literals<'a>(names: &'a ByName, name: &str) -> impl Iterator<Item = Named<'a>
     names.get_key_value(name).into_iter().chain(wildcard)
 }
 
-/// The keys that are prefixes of `name`, longest first. If the closest key below `name` is not one, then every
-/// remaining one is a prefix of what the two have in common.
+/// The keys that are prefixes of `name`, longest first. After a key that is not a prefix, the
+/// search skips ahead to the common prefix of that key and `name`: no longer match can remain.
 fn prefixes<'a>(names: &'a ByName, name: &'a str) -> impl Iterator<Item = Named<'a>> {
     let mut bound = Some(name.len());
     std::iter::from_fn(move || {

@@ -11,14 +11,14 @@ use crate::token_bucket::{Limit, TokenBuckets};
 pub const AUDIT_TARGET: &str = "audit";
 
 const DENIALS: Limit = Limit::new(10.0, Duration::from_secs(20));
-/// Longer names are truncated.
+/// The maximum length of a name in an audit log line. Longer names are truncated.
 const NAME_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Default)]
 pub struct AuditLog {
     budgets: TokenBuckets<Principal>,
     denials: AtomicU64,
-    /// Since the last line.
+    /// The number of denials that the rate limit has suppressed since the last logged one.
     suppressed: AtomicU64,
 }
 
@@ -28,7 +28,8 @@ impl AuditLog {
         self.denials.load(Ordering::Relaxed)
     }
 
-    /// `now` reads a monotonic clock, and is only called for a denial.
+    /// Logs an authorization decision. `now` reads a monotonic clock, and is called only for a
+    /// denial.
     pub fn record(
         &self,
         request: &str,

@@ -17,7 +17,7 @@ const ANY_USER: &str = "User:*";
 pub struct Client<'a> {
     pub principal: &'a Principal,
     pub address: IpAddr,
-    /// Chosen by the client, so it never affects a decision.
+    /// The `client.id`. The client chooses it, so it never affects authorization.
     pub id: &'a str,
 }
 
@@ -56,7 +56,7 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// What the ACLs say, whether or not they are enforced.
+    /// Evaluates the ACLs for an action, whether or not denials are enforced.
     pub fn decide(&self, acls: &Acls, client: Client<'_>, action: Action<'_>) -> Decision {
         if self.super_users.contains(client.principal) {
             return Decision::Allowed;
@@ -87,14 +87,15 @@ impl Authorizer {
             self.decide(acls, client, Operation::Write.on(ResourceType::Topic, name))
                 == Decision::Allowed
         };
-        // Only the wildcard pattern covers the empty name.
+        // Test for a wildcard ACL with the empty topic name, which no other pattern matches.
         allows("")
             || acls.iter().any(|(pattern, entries)| {
                 pattern.resource_type == ResourceType::Topic
                     && applicable(entries, client, Operation::Write).next().is_some()
                     && match pattern.pattern_type {
                         PatternType::Literal => allows(&pattern.name),
-                        // A literal denial excludes only one of the names with this prefix.
+                        // Test a name longer than the prefix, because a literal DENY of the prefix
+                        // itself leaves the other names allowed.
                         PatternType::Prefixed => allows(&format!("{}\0", pattern.name)),
                     }
             })
@@ -117,7 +118,8 @@ fn applicable<'a>(
     })
 }
 
-/// Allowing an operation can imply another one. Denying it never does.
+/// Whether an ACL entry applies to `operation`. Allowing one operation can imply another, but
+/// denying it never does.
 fn covers(entry: &AclEntry, operation: Operation) -> bool {
     use Operation::*;
     let implied = matches!(

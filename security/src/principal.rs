@@ -24,18 +24,19 @@ impl Principal {
         Self::user("ANONYMOUS")
     }
 
-    /// The part after the type.
+    /// The name without the principal type: `alice` for `User:alice`.
     pub fn name(&self) -> &str {
         self.0.split_once(':').map_or("", |(_, name)| name)
     }
 
-    /// What to correct if this principal is valid, but cannot be what its author meant.
+    /// Describes a likely typo in a syntactically valid principal, such as `user:` for `User:`.
     pub fn mistake(&self) -> Option<&'static str> {
         let kind = self.0.split_once(':').map_or("", |(kind, _)| kind);
         if kind != "User" && kind.trim_matches(['"', '\'', ' ']).eq_ignore_ascii_case("user") {
             return Some("the type must be written as User, without quotes");
         }
-        // Only the parts of a distinguished name are separated by commas.
+        // Detect a comma-separated list of principals. Commas are expected only in a distinguished
+        // name.
         let parts = self.name().split(',').map(str::trim);
         let is_list = self.name().contains(',') && !self.name().contains('=');
         (is_list || parts.skip(1).any(|it| it.starts_with("User:")))

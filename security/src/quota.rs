@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::NAME_BYTES_MAX;
 
-/// `None` is the default entity of its type.
+/// A user, client id or IP address; `None` is the default quota entity of that type.
 pub type EntityName = Option<Arc<str>>;
 pub type QuotaValues = BTreeMap<QuotaKey, Rate>;
 pub type Quotas = OrdMap<QuotaEntity, Arc<QuotaValues>>;
@@ -52,7 +52,7 @@ impl QuotaEntity {
     pub const CLIENT_ID: &str = "client-id";
     pub const IP: &str = "ip";
 
-    /// From the protocol's pairs of entity type and name, in any order.
+    /// Builds an entity from the Kafka protocol's pairs of entity type and name, in any order.
     pub fn from_parts<'a>(
         parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Result<Self, QuotaError> {
@@ -162,7 +162,8 @@ impl fmt::Display for QuotaKey {
     }
 }
 
-/// A finite quota value. It is stored as text, because JSON parsers may round a number and so change a fingerprint.
+/// A finite quota value. It is stored as text, because JSON parsers may round a number and so
+/// change the hash of the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Rate(f64);

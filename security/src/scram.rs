@@ -60,7 +60,8 @@ impl fmt::Display for ScramMechanism {
     }
 }
 
-/// A secret: it allows offline password guessing, and impersonating the server.
+/// A user's stored SCRAM credential. Keep it secret: it allows offline password guessing, and
+/// impersonating the server.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramCredential {
     pub salt: Vec<u8>,
@@ -115,7 +116,7 @@ impl ScramCredential {
         }
     }
 
-    /// The text that Kafka stores in ZooKeeper.
+    /// Encodes the credential in the text format that Kafka stores in ZooKeeper.
     pub fn encode(&self) -> String {
         let [salt, stored, server] =
             [&self.salt, &self.stored_key, &self.server_key].map(|it| STANDARD.encode(it));
@@ -143,7 +144,7 @@ impl ScramCredential {
     }
 }
 
-/// The stored key and the server key.
+/// Derives SCRAM's `StoredKey` and `ServerKey` from the salted password.
 fn keys<H: Digest, M: Mac + KeyInit>(salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let sign = |message: &str| {
         let mac = M::new_from_slice(salted_password).expect("HMAC accepts any key length");

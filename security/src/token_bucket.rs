@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Clients choose their ids, so further keys share one bucket.
+/// The maximum number of buckets, since clients can invent any number of ids. Further keys share
+/// one overflow bucket.
 const BUCKETS_MAX: usize = 100_000;
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
-/// Usage is forgotten in this many steps per [`Limit::retention`].
+/// The number of samples per [`Limit::retention`] window. Usage expires one sample at a time.
 const SAMPLES: u32 = 11;
 /// The longest throttle time that the protocol can carry.
 const DEBT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
@@ -17,15 +18,16 @@ pub struct Limit {
     pub per_second: f64,
     /// An idle client saves up tokens for at most this time.
     pub burst: Duration,
-    /// Debt that would take longer to repay is dropped.
+    /// The maximum throttle time. Usage that would throttle a client for longer is dropped.
     pub debt_max: Duration,
-    /// Usage that is older than this causes no debt.
+    /// How long usage counts toward throttling, if that time is limited.
     pub retention: Option<Duration>,
 }
 
 impl Limit {
     pub const fn new(per_second: f64, burst: Duration) -> Self {
-        // Kafka's znodes may contain a rate of 0, and the arithmetic needs a finite, positive one.
+        // Clamp the rate to a finite, positive value, because Kafka's znodes may contain a rate of
+        // 0.
         Self {
             per_second: per_second.clamp(1e-6, 1e18),
             burst,
@@ -62,7 +64,7 @@ impl Bucket {
         }
     }
 
-    /// Returns the time until the debt is repaid.
+    /// Takes `amount` tokens, and returns the throttle time: how long the bucket stays overdrawn.
     fn charge(&mut self, amount: f64) -> Duration {
         let Limit { per_second, burst, debt_max, retention } = self.limit;
         if let Some(retention) = retention {
@@ -143,7 +145,8 @@ impl<K: Ord + Clone> TokenBuckets<K> {
             false => state.overflow.get_or_insert(full),
         };
         bucket.refill(now);
-        // What was within a higher quota does not become debt under a lower one.
+        // Scale the usage down when the quota is lowered, so that traffic that was within the old
+        // quota causes no throttling.
         bucket.used *= (limit.per_second / bucket.limit.per_second).min(1.0);
         bucket.limit = limit;
         update(bucket)

@@ -1,4 +1,4 @@
-//! The ACL index against a linear scan, quota precedence and accuracy, and SCRAM keys.
+//! Tests the ACL index against a linear scan, quota precedence and accuracy, and SCRAM keys.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -49,7 +49,7 @@ fn allows(bindings: &[AclBinding], address: &str, operation: Operation) -> bool 
 
 fn any_acl() -> impl Strategy<Value = AclBinding> {
     let permission = select(&[Allow, Allow, Allow, Deny][..]);
-    // The two accented letters share their first byte.
+    // `é` and `è` share their first UTF-8 byte, to test prefixes at character boundaries.
     let parts = (
         permission,
         "[ab*]",

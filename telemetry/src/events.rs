@@ -20,7 +20,7 @@ pub(crate) struct Query<'a> {
 impl<'a> Query<'a> {
     pub(crate) const USAGE: &'static str = "the parameters are process=NUMBER with after=NUMBER, and topic=NAME without percent-encoding\n";
 
-    /// No character of a topic name needs percent-encoding.
+    /// Parses a query string. Percent-encoding is not supported, because no topic name needs it.
     pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let mut query = Self::default();
         for parameter in text.split_terminator('&') {
@@ -31,7 +31,7 @@ impl<'a> Query<'a> {
                 _ => return None,
             }
         }
-        // Sequence numbers start again with each process.
+        // Reject `after` without `process`, because sequence numbers restart with each process.
         Some(query).filter(|it| it.cursor.after == 0 || it.cursor.process != 0)
     }
 }

@@ -1,33 +1,31 @@
-//! Counters and durations that the request path adds to: relaxed atomics, no lock, no allocation.
+//! Counters and latency histograms for the request path. Updates use relaxed atomics, and neither
+//! lock nor allocate.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::{Family, Recent};
 
-/// Something that is counted. It only grows.
+/// A monotonically increasing counter metric.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Counts `amount` more.
     pub fn add(&self, amount: u64) {
         self.0.fetch_add(amount, Ordering::Relaxed);
     }
 
-    /// Counts one more.
     pub fn increment(&self) {
         self.add(1);
     }
 
-    /// How many there are so far.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// Four buckets for each power of two of microseconds, up to 67 s: a quantile is wrong by at most an
-/// eighth.
+/// The number of histogram buckets: four per power of two of microseconds, up to 67 s. This bounds
+/// the error of a quantile to one eighth.
 const BUCKETS: usize = 100;
 
 /// The quantiles that Kafka's summaries have.
@@ -40,7 +38,7 @@ const QUANTILES: [(&str, f64); 6] = [
     ("0.999", 0.999),
 ];
 
-/// How long something took, as often as it happened.
+/// A histogram of durations.
 #[derive(Debug)]
 pub struct Histogram {
     counts: [AtomicU64; BUCKETS],
@@ -48,7 +46,7 @@ pub struct Histogram {
     recent: Recent<Durations>,
 }
 
-/// A reading of one or several histograms.
+/// A snapshot of one histogram, or of several merged ones.
 #[derive(Clone, Debug)]
 pub struct Durations {
     counts: Box<[u64; BUCKETS]>,
@@ -69,14 +67,14 @@ impl Default for Durations {
 }
 
 impl Histogram {
-    /// Two atomic additions.
+    /// Records one duration, at the cost of two atomic additions.
     pub fn record(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.counts[bucket_of(us)].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// Everything since the start.
+    /// A snapshot of all durations recorded so far.
     pub fn all(&self) -> Durations {
         Durations {
             counts: Box::new(std::array::from_fn(|at| self.counts[at].load(Ordering::Relaxed))),
@@ -84,7 +82,7 @@ impl Histogram {
         }
     }
 
-    /// Everything since the start, and what of it is from the last one or two minutes.
+    /// Two snapshots: all recorded durations, and those of the last one to two minutes.
     pub fn all_and_recent(&self) -> (Durations, Durations) {
         let all = self.all();
         let (_, earlier) = self.recent.earlier(Instant::now(), &all);
@@ -94,26 +92,26 @@ impl Histogram {
         (all, recent)
     }
 
-    /// A summary in milliseconds, as Kafka has them: count and sum since the start, quantiles of the
-    /// last one or two minutes.
+    /// Writes a Prometheus summary in milliseconds. As in Kafka, the count and sum are cumulative.
+    /// The quantiles cover the last one to two minutes.
     pub fn write_summary_ms(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
         let (all, recent) = self.all_and_recent();
         all.write_summary_ms(&recent, family, labels);
     }
 
-    /// A Prometheus histogram in seconds.
+    /// Writes the durations as a Prometheus histogram in seconds.
     pub fn write_seconds(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
         self.all().write_seconds(family, labels);
     }
 }
 
 impl Durations {
-    /// How many there were.
+    /// The number of recorded durations.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// Adds what another histogram has.
+    /// Adds the durations of another snapshot to this one.
     pub fn merge(&mut self, other: &Self) {
         for (mine, theirs) in self.counts.iter_mut().zip(&*other.counts) {
             *mine += theirs;
@@ -121,7 +119,7 @@ impl Durations {
         self.sum_us = self.sum_us.wrapping_add(other.sum_us);
     }
 
-    /// Milliseconds within which the fraction `quantile` of them took; 0 when there were none.
+    /// The duration at `quantile` (0 to 1) in milliseconds; 0 if the snapshot is empty.
     pub fn quantile_ms(&self, quantile: f64) -> f64 {
         let rank = (self.count() as f64 * quantile).ceil() as u64;
         let mut seen = 0;
@@ -132,12 +130,13 @@ impl Durations {
         at.map_or(0.0, |at| bucket_end_us(at) as f64 / 1_000.0)
     }
 
-    /// Milliseconds on average; 0 when there were none.
+    /// The mean duration in milliseconds; 0 if the snapshot is empty.
     pub fn mean_ms(&self) -> f64 {
         self.sum_us as f64 / self.count().max(1) as f64 / 1_000.0
     }
 
-    /// A summary in milliseconds: count and sum of these, quantiles of the `recent` ones.
+    /// Writes a Prometheus summary in milliseconds, with this snapshot's count and sum and the
+    /// quantiles of `recent`.
     pub fn write_summary_ms(
         &self,
         recent: &Self,
@@ -158,7 +157,7 @@ impl Durations {
         let mut seen = 0;
         for (at, count) in self.counts.iter().enumerate() {
             seen += count;
-            // From 256 µs on, every power of two. The last bucket has no end.
+            // Export only power-of-two bounds, from 256 µs up. The last bucket is `+Inf`.
             let end_us = bucket_end_us(at);
             if end_us.is_power_of_two() && end_us >= 256 && at + 1 < BUCKETS {
                 let end = (end_us as f64 / 1e6).to_string();
@@ -180,7 +179,7 @@ fn bucket_of(us: u64) -> usize {
     ((power - 1) * 4 + quarter).min(BUCKETS - 1)
 }
 
-/// The first number of microseconds that lies beyond the bucket.
+/// The exclusive upper bound of a bucket, in microseconds.
 fn bucket_end_us(at: usize) -> u64 {
     match at {
         0..4 => at as u64 + 1,

@@ -27,30 +27,32 @@ use tokio::time::timeout;
 
 use crate::{Page, events};
 
-/// The limit on connections that are not being served a page. A new one evicts the oldest.
+/// The limit on connections that are idle, queued or serving a health probe. At the limit, a new
+/// connection evicts the oldest.
 const PENDING_MAX: usize = 1_024;
 const GRACE_PERIOD: Duration = Duration::from_millis(10);
-/// The limit on concurrent requests other than probes, whose responses can be large or slow.
+/// The limit on concurrent requests whose responses can be large or slow: all but health probes.
 const PAGES_MAX: usize = 8;
 const PROBES: [&str; 3] = ["/healthz", "/readyz", "/in-sync"];
-/// Request line and headers.
+/// The maximum size of an HTTP request line and its headers.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
-/// A whole exchange.
+/// The time limit for reading a request and sending its response.
 const EXCHANGE_DEADLINE: Duration = Duration::from_secs(10);
 /// Backoff after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A server that can be asked how it is.
+/// A broker or controller whose health and metrics are served over HTTP.
 pub trait Observed: Send + Sync + 'static {
-    /// Whether it should be given work, or why not.
+    /// Checks that the server is ready for traffic (`/readyz`). The error is the reason why not.
     fn ready(&self) -> Result<(), String>;
 
-    /// Whether it is ready and has caught up after a restart, or why not.
+    /// Checks that the server is ready and has caught up after a restart (`/in-sync`).
     fn in_sync(&self) -> Result<(), String> {
         self.ready()
     }
 
-    /// Whether it can stop without an outage, or why not. `allow_downtime` exempts what has no redundancy.
+    /// Checks that the server can stop without an outage (`/can-stop`). `allow_downtime` accepts
+    /// the outage of anything that is not replicated.
     fn can_stop(&self, allow_downtime: bool) -> Check;
 
     /// The current offsets of a bounded number of this server's replicas of a topic. Never blocks.
@@ -58,11 +60,11 @@ pub trait Observed: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Writes all metrics. Runs on a thread that may block, once at a time.
+    /// Writes all metrics for a scrape. It may block, and is never called concurrently.
     fn measure(&self, page: &mut Page);
 }
 
-/// A check that may ask other servers. The error is the reason for the user.
+/// An asynchronous health check that may query other servers. Its error is shown to the user.
 pub type Check = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 type Measure = Arc<dyn Fn(&mut Page) + Send + Sync>;
@@ -104,7 +106,7 @@ pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
     }
 }
 
-/// Serves one request. The connection can be evicted unless it holds one of the `pages`.
+/// Serves one HTTP request. The connection can be evicted unless it holds a permit of `pages`.
 async fn exchange(
     socket: TcpStream,
     slot: Handshake,
@@ -144,7 +146,8 @@ async fn exchange(
 struct Site {
     observed: Arc<dyn Observed>,
     extra_metrics: Measure,
-    /// Held during a scrape, also when its client has disconnected.
+    /// Serializes metrics scrapes. It stays locked until a scrape ends, even if the client
+    /// disconnects.
     scraping: Arc<Mutex<()>>,
 }
 

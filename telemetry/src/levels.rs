@@ -18,12 +18,12 @@ pub struct LogLevels {
 }
 
 impl LogLevels {
-    /// `None` before [`crate::init_logging`].
+    /// Locks the process's log levels. Returns `None` before [`crate::init_logging`].
     pub fn lock() -> Option<MutexGuard<'static, Self>> {
         Some(CURRENT.get()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the filter that the levels control.
+    /// Initializes the process's log levels from `filter`, and returns the layer that applies them.
     pub(crate) fn install(filter: EnvFilter) -> reload::Layer<EnvFilter, Registry> {
         let (levels, layer) = Self::new(filter);
         CURRENT.set(Mutex::new(levels)).ok();
@@ -45,18 +45,18 @@ impl LogLevels {
         (Self { current: initial.clone(), initial, others, handle }, layer)
     }
 
-    /// The prefixes that have a level of their own.
+    /// The module path prefixes that have an explicit log level.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         self.current.keys().map(String::as_str)
     }
 
-    /// The level of the longest matching prefix.
+    /// A module's log level: that of the longest prefix that matches its path.
     pub fn get(&self, module: &str) -> LevelFilter {
         let longest = self.current.iter().rfind(|(prefix, _)| module.starts_with(*prefix));
         longest.map_or(LevelFilter::OFF, |(_, level)| *level)
     }
 
-    /// `None` restores what the prefix had at startup.
+    /// Sets the log level of a module path prefix. `None` restores its level at startup.
     pub fn set(&mut self, prefix: &str, level: Option<LevelFilter>) {
         match level.or(self.initial.get(prefix).copied()) {
             Some(level) => self.current.insert(prefix.into(), level),
@@ -67,7 +67,7 @@ impl LogLevels {
             false => format!("{prefix}={level}"),
         });
         let directives = Vec::from_iter(directives.chain(self.others.iter().cloned()));
-        // This fails only if the subscriber is gone.
+        // Ignore the error, which occurs only if the tracing subscriber was dropped.
         self.handle.reload(EnvFilter::builder().parse_lossy(directives.join(","))).ok();
     }
 }

@@ -1,4 +1,4 @@
-//! What both servers tell the people who run them: log lines, metrics, and whether they are well.
+//! Logging, metrics and health checks for brokers and controllers.
 //!
 //! ```text
 //!  request path --> Counter, Histogram (relaxed atomics) --+

@@ -1,4 +1,4 @@
-//! Limits log lines that a remote peer can cause.
+//! Rate-limits the log lines that a remote peer can cause.
 
 use std::fmt::Arguments;
 use std::sync::{Mutex, PoisonError};

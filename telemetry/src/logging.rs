@@ -19,38 +19,38 @@ use tracing_subscriber::registry::LookupSpan;
 use crate::renamed_loggers::with_new_names;
 use crate::{LogLevels, Rotation};
 
-/// What is logged unless `RUST_LOG` says otherwise. openraft's INFO is for its own developers, and it
-/// warns with every attempt to reach a member that is down. Its `raft` module also logs an error when
-/// somebody who asked has gone away meanwhile, its heartbeats when raft has stopped before them; what
-/// really fails there comes back as an error. The ZooKeeper client warns of every server that does not
-/// answer; that there is no session is ours to say.
+/// The log filter if `RUST_LOG` is not set. It silences noisy libraries. openraft logs internals at
+/// INFO, and warns on every attempt to reach a voter that is down. It also logs errors when a
+/// caller has gone away (`raft`) or Raft stops before its heartbeats; real failures there are
+/// returned as errors. The ZooKeeper client warns of every unreachable server, and Janus reports a
+/// missing session itself.
 const DEFAULT_FILTER: &str = "info,openraft=error,openraft::raft=off,\
      openraft::core::heartbeat=off,zookeeper_client=error";
 
-/// How a log line looks.
+/// The output format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people: Kafka's form.
+    /// Human-readable lines in Kafka's log format.
     Text,
-    /// For programs: an object with `timestamp`, `level`, `logger`, `message`.
+    /// One JSON object per line, with `timestamp`, `level`, `logger` and `message`.
     Json,
 }
 
-/// Where the log of a server goes.
+/// A server's logging configuration.
 #[derive(Clone, Debug)]
 pub struct Logging {
     pub format: LogFormat,
-    /// Where files are kept; `None`: stderr.
+    /// The directory for log files; `None` logs to stderr.
     pub directory: Option<PathBuf>,
-    /// What the file is called.
+    /// The name of the log file.
     pub name: String,
-    /// Size at which a file is full.
+    /// The size at which the log file is rotated.
     pub file_bytes_max: u64,
-    /// How many are kept, the one that is written included.
+    /// The number of log files to keep, including the current one.
     pub files: u32,
 }
 
-/// Begins to log. `RUST_LOG` chooses what is logged.
+/// Initializes logging for this process. `RUST_LOG` sets the log levels.
 pub fn init_logging(logging: &Logging) -> io::Result<()> {
     let filter = EnvFilter::try_from_default_env()
         .map_or_else(|_| EnvFilter::new(DEFAULT_FILTER), with_new_names);

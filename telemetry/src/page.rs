@@ -1,13 +1,13 @@
-//! The text that Prometheus reads (exposition format 0.0.4), written family by family.
+//! Writes metrics in the Prometheus text exposition format 0.0.4.
 
 use std::fmt::{Display, Write};
 
-/// What the samples of a family mean.
+/// The Prometheus type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Only grows. Its name ends with `_total`.
+    /// A value that only increases. Its name ends with `_total`.
     Counter,
-    /// What is the case now.
+    /// A current value, which can go up or down.
     Gauge,
     /// Quantiles, a sum and a count.
     Summary,
@@ -15,13 +15,14 @@ pub enum Kind {
     Histogram,
 }
 
-/// One answer to a scrape.
+/// The response body of one Prometheus scrape.
 #[derive(Debug, Default)]
 pub struct Page {
     text: String,
 }
 
-/// A name under which samples with different labels stand. Every name is begun once on a page.
+/// A metric family: samples that share a name and differ in labels. Start each family only once per
+/// scrape.
 #[derive(Debug)]
 pub struct Family<'a> {
     text: &'a mut String,
@@ -29,7 +30,7 @@ pub struct Family<'a> {
 }
 
 impl Page {
-    /// Begins a family. One without samples is legal.
+    /// Starts a metric family, which may have no samples.
     pub fn family<'a>(&'a mut self, name: &'a str, kind: Kind, help: &str) -> Family<'a> {
         let kind = match kind {
             Kind::Counter => "counter",
@@ -42,29 +43,29 @@ impl Page {
         Family { text, name }
     }
 
-    /// A family of one counter without labels.
+    /// Writes a counter without labels.
     pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.family(name, Kind::Counter, help).sample(&[], value);
     }
 
-    /// A family of one gauge without labels.
+    /// Writes a gauge without labels.
     pub fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.family(name, Kind::Gauge, help).sample(&[], value);
     }
 
-    /// The text.
+    /// Returns all written metrics in the Prometheus text format.
     pub fn finish(self) -> String {
         self.text
     }
 }
 
 impl Family<'_> {
-    /// One sample. `value` is a number as Rust writes it.
+    /// Writes one sample. `value` must display as a number.
     pub fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.suffixed("", labels, value);
     }
 
-    /// One of the further samples of a summary or a histogram: `_bucket`, `_sum`, `_count`.
+    /// Writes a summary or histogram sample whose name ends in `_bucket`, `_sum` or `_count`.
     pub(crate) fn suffixed(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
         self.text.push_str(self.name);
         self.text.push_str(suffix);

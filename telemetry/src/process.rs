@@ -1,4 +1,4 @@
-//! What the machine says of this process, under the names of Prometheus's own client libraries.
+//! Process metrics from the operating system, named as in Prometheus's client libraries.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -6,11 +6,11 @@ use tokio::runtime::{Handle, RuntimeMetrics};
 
 use crate::{Page, Recent};
 
-/// This process, as it is measured.
+/// Collects the metrics of this process and its Tokio runtime.
 #[derive(Debug)]
 pub struct Process {
     started: f64,
-    /// How long all threads of the runtime together have worked.
+    /// Earlier readings of the total busy time of the Tokio worker threads.
     busy: Recent<Duration>,
 }
 
@@ -22,7 +22,7 @@ impl Default for Process {
 }
 
 impl Process {
-    /// Writes what the machine knows. Where it does not tell, the family is left out.
+    /// Writes the `process_*` metrics, omitting those that the operating system does not report.
     pub fn write(&self, page: &mut Page) {
         let pid = procinfo::own_pid();
         if let Some(stat) = procinfo::stat(pid) {
@@ -48,8 +48,8 @@ impl Process {
         );
     }
 
-    /// The fraction of time in which the threads of the runtime had nothing to do, in the last one or
-    /// two minutes. Also writes how long they have worked in all.
+    /// Writes the Tokio runtime's metrics. Returns the fraction of the last one to two minutes for
+    /// which its worker threads were idle.
     pub fn write_runtime(&self, page: &mut Page) -> f64 {
         let metrics = Handle::current().metrics();
         let (now, workers) = (Instant::now(), metrics.num_workers());

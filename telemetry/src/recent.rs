@@ -1,25 +1,26 @@
-//! What happened in the last one or two minutes, from values that only ever grow.
+//! Keeps earlier readings of cumulative metrics, to derive values for the last one to two minutes.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Age at which a remembered value makes room for a younger one.
+/// The minimum time between two stored readings.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Remembers earlier readings of a value, so that a scrape can tell what is new since one of them.
+/// Stores earlier readings of a cumulative value, so that a scrape can compute its recent increase.
 ///
-/// Works at scrapes only: whoever changes the value knows nothing of it.
+/// Readings are taken only during scrapes, so updating the value costs nothing extra.
 #[derive(Debug)]
 pub struct Recent<T>(Mutex<[(Instant, T); 2]>);
 
 impl<T: Clone> Recent<T> {
-    /// Begins now, with the value of now.
+    /// Stores `value` as the first reading, taken now.
     pub fn new(value: T) -> Self {
         let now = (Instant::now(), value);
         Self(Mutex::new([now.clone(), now]))
     }
 
-    /// A reading that is one to two minutes old, or the first one; `value` is that of `now`.
+    /// Returns a reading that is one to two minutes old, or else the first one. Stores the current
+    /// `value` if a new reading is due.
     pub fn earlier(&self, now: Instant, value: &T) -> (Instant, T) {
         let mut readings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let earlier = readings[0].clone();

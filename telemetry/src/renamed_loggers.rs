@@ -4,7 +4,8 @@
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::Directive;
 
-/// A logger of 0.2.0, and the one that now has some or all of its messages.
+/// Pairs of a logger name in release 0.2.0 and the logger that now emits some or all of its
+/// messages.
 const RENAMED: &[(&str, &str)] = &[
     ("controller_core::switch::coordination", "controller_core::switch::multiplexer"),
     ("controller_core::term", "controller_core::events"),
@@ -26,13 +27,14 @@ const RENAMED: &[(&str, &str)] = &[
     ("transaction::", "transaction_state::"),
 ];
 
-/// Repeats for the new name each directive that selects only the old name of a logger. A directive
-/// that selects only the new name takes precedence.
+/// Copies each `RUST_LOG` directive that matches only a logger's old name to its new name. A
+/// directive that matches only the new name takes precedence.
 pub(crate) fn with_new_names(mut filter: EnvFilter) -> EnvFilter {
     let text = filter.to_string();
     let mut directives: Vec<(&str, &str)> =
         text.split(',').filter_map(|it| Some(it.split_at(it.find(['[', '='])?))).collect();
-    // A later directive replaces an earlier one with the same target, and the longest must win.
+    // Sort the longest prefix last, so that it wins: a later directive replaces an earlier one with
+    // the same target.
     directives.sort_by_key(|(prefix, _)| prefix.len());
     for &(prefix, rest) in &directives {
         for &(old, new) in RENAMED {

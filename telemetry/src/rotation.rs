@@ -1,10 +1,10 @@
-//! A log file that begins anew when it is full: `broker-1.log`, then `broker-1.log.1` and so on.
+//! Rotates log files by size: `broker-1.log` becomes `broker-1.log.1`, and so on.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Where lines are appended. Renames when a line would not fit any more.
+/// A log file writer that rotates the file when the next line would exceed its size limit.
 #[derive(Debug)]
 pub struct Rotation {
     path: PathBuf,
@@ -15,8 +15,8 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// Appends to `name` in `directory`, which is made if it is not there. At most `files` files of
-    /// `file_bytes_max` each are kept, the one that is written included.
+    /// Opens the log file `name` for appending, and creates `directory` if needed. Keeps at most
+    /// `files` files of `file_bytes_max` each, including the current one.
     pub fn open(directory: &Path, name: &str, file_bytes_max: u64, files: u32) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let path = directory.join(name);
@@ -25,7 +25,7 @@ impl Rotation {
         Ok(Self { path, file, bytes, file_bytes_max, files })
     }
 
-    /// Every file becomes one older, and the oldest goes.
+    /// Renames each log file to the next higher suffix, and drops the oldest.
     fn rotate(&mut self) -> io::Result<()> {
         for age in (1..self.files).rev() {
             let younger = if age == 1 { self.path.clone() } else { self.aged(age - 1) };
@@ -50,7 +50,8 @@ impl Rotation {
 }
 
 impl Write for Rotation {
-    /// `line` is whole: it is written to one file, and longer than the limit only if it stands alone.
+    /// Writes one complete log line, never split across files. A file exceeds the size limit only
+    /// if a single line does.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.bytes > 0 && self.bytes + line.len() as u64 > self.file_bytes_max {
             self.rotate()?;
@@ -87,7 +88,7 @@ mod tests {
         assert_eq!(read("broker-1.log"), "end\n");
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 3);
 
-        // A server that starts again goes on where it was.
+        // After a restart, the server appends to the existing file.
         let mut rotation = Rotation::open(&directory, "broker-1.log", 10, 1).unwrap();
         rotation.write_all(b"again\n").unwrap();
         assert_eq!(read("broker-1.log"), "end\nagain\n");

@@ -1,4 +1,4 @@
-//! The cluster metadata that a shard can read.
+//! The cluster metadata that a coordinator shard can read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub struct Topic {
 #[derive(Clone, Debug, Default)]
 pub struct FixedCluster {
     pub topics: Vec<Topic>,
-    /// See [`Cluster::may_be_lost`].
+    /// The ids of topics that a metadata recovery may have lost ([`Cluster::may_be_lost`]).
     pub lost_topics: BTreeSet<Uuid>,
     /// Configuration values, keyed by group id and configuration key.
     pub group_configs: BTreeMap<(String, String), String>,

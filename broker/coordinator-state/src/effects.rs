@@ -30,7 +30,7 @@ impl<R, C> Default for Effects<R, C> {
 /// One batch to append to the shard's partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Write {
-    /// Passed to [`Shard::written`](crate::Shard::written).
+    /// Identifies this write when [`Shard::written`](crate::Shard::written) reports its result.
     pub id: WriteId,
     pub batch: Batch,
     /// The records, in order. Empty only for a marker.
@@ -68,7 +68,7 @@ pub struct Marker {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub key: Bytes,
-    /// `None` is a tombstone.
+    /// The record's value, or `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 

@@ -111,7 +111,7 @@ pub struct Replayed<'a> {
     /// The producer whose transaction contains the record; `None` outside a transaction.
     pub producer_id: Option<i64>,
     pub key: &'a Bytes,
-    /// `None` is a tombstone.
+    /// The record's value, or `None` for a tombstone.
     pub value: Option<&'a Bytes>,
 }
 

@@ -7,7 +7,8 @@ use crate::request::{
     CommitOffsets, ConsumerHeartbeat, JOIN_EPOCH, Join, Request, STATIC_LEAVE_EPOCH, Sync,
 };
 
-/// Names are stored with a two-byte length, and a member id is a name followed by a UUID.
+/// The maximum length of a name. Records store it in two bytes, and a member id also needs space
+/// for a UUID after the name.
 pub(crate) const NAME_BYTES_MAX: usize =
     i16::MAX as usize - "-01234567-89ab-cdef-0123-456789abcdef".len();
 /// From this version on, SyncGroup must name its protocol (KIP-559).
@@ -117,7 +118,7 @@ fn admit_heartbeat(request: &ConsumerHeartbeat, config: &Config) -> Result<(), G
 }
 
 fn admit_commit(commit: &CommitOffsets) -> Result<(), GroupError> {
-    // Kafka has always accepted commits with an empty group id, which old clients use.
+    // Check only the length: like Kafka, accept the empty group id that old clients commit with.
     if commit.group_id.len() > NAME_BYTES_MAX {
         return Err(GroupError::InvalidGroupId);
     }

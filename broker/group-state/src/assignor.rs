@@ -47,7 +47,7 @@ impl Assignor {
         }
     }
 
-    /// Accepts the short name or the name of Kafka's class.
+    /// Parses an assignor from its short name or the name of Kafka's class.
     pub fn from_setting(value: &str) -> Option<Self> {
         match value.trim_start_matches("org.apache.kafka.coordinator.group.assignor.") {
             "uniform" | "UniformAssignor" => Some(Self::Uniform),

@@ -11,9 +11,9 @@ pub(crate) const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 /// Settings of one shard; every shard of a broker gets the same ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// `group.min.session.timeout.ms`.
+    /// `group.min.session.timeout.ms`: the shortest session timeout that a member may request.
     pub group_min_session_timeout_ms: i32,
-    /// `group.max.session.timeout.ms`.
+    /// `group.max.session.timeout.ms`: the longest session timeout that a member may request.
     pub group_max_session_timeout_ms: i32,
     /// `group.initial.rebalance.delay.ms`: how long the first rebalance waits for more members.
     pub group_initial_rebalance_delay_ms: i32,

@@ -56,8 +56,8 @@ pub(crate) struct ConsumerGroup {
     refreshes: BTreeMap<Name, Refresh>,
     /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
     member_removed_ms: Option<i64>,
-    /// The last epoch in which a member owned partitions of a deleted topic, if it revoked them on
-    /// this coordinator.
+    /// By member id, the last member epoch in which it owned partitions of a deleted topic. Known
+    /// only if it revoked them on this coordinator.
     deleted_topic_epochs: BTreeMap<Name, i32>,
 }
 

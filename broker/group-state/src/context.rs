@@ -29,7 +29,7 @@ pub(crate) struct InFlight {
     pub(crate) fetches: Vec<(ReplyToken, FetchOffsets)>,
     /// The offsets that the write sets or deletes.
     pub(crate) offsets: Vec<OffsetKey>,
-    /// Set for a transactional batch and for a marker.
+    /// The kind of batch, if the write is a transactional offset commit or a transaction marker.
     pub(crate) transaction: Option<Batch>,
     /// The group transition that depends on the result of the write.
     pub(crate) outcome: Option<Outcome>,
@@ -141,7 +141,7 @@ impl Context {
     /// Defers an OffsetFetch until the write is replicated. Rejects it immediately if the write has
     /// already timed out.
     pub(crate) fn fetch_after(&mut self, write: WriteId, token: ReplyToken, fetch: FetchOffsets) {
-        // A write that has timed out has no timer any more, so the wait would be unbounded.
+        // Reject the fetch if the write has already timed out, because no timer would end the wait.
         if !self.timers.is_armed(&Timer::Write(write)) {
             let request = Request::FetchOffsets(fetch);
             return self.reply(token, request.reject(GroupError::CoordinatorNotAvailable));

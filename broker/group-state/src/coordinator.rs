@@ -195,7 +195,7 @@ impl Shard for Coordinator {
         self.context.take_effects()
     }
 
-    /// Never `None` in a loaded shard, because the offset expiry timer is always armed.
+    /// The deadline of the next timer. A loaded shard always has one, for offset expiry.
     fn next_timer_ms(&self) -> Option<i64> {
         self.context.timers.next_ms()
     }

@@ -33,7 +33,8 @@ impl Coordinator {
         let (classic, consumer) = (self.groups.get(group_id), self.consumer_groups.get(group_id));
         let error = match classic {
             None if consumer.is_none() => Some(GroupError::GroupIdNotFound),
-            // The coordinator can parse subscriptions only for the `consumer` protocol type.
+            // Reject a non-empty group whose protocol type is not `consumer`: the coordinator
+            // cannot tell which topics its members subscribe to.
             Some(it) if it.state != State::Empty && !it.is_consumer_group() => {
                 Some(GroupError::NonEmptyGroup)
             }
@@ -217,7 +218,7 @@ impl DeletedGroup {
 fn retention_start_ms(group: &Group, topic: &str, committed_ms: i64) -> Option<i64> {
     match group.state {
         _ if group.is_subscribed_to(topic) => None,
-        // The group never had members.
+        // The group never had members, so retention starts at the commit.
         _ if group.protocol_type.is_none() => Some(committed_ms),
         State::Empty => Some(group.state_timestamp_ms.unwrap_or(committed_ms)),
         State::Stable if group.is_consumer_group() => Some(committed_ms),

@@ -1,4 +1,4 @@
-//! Groups as administrators see them.
+//! Builds the replies to DescribeGroups and ListGroups.
 
 use bytes::Bytes;
 use coordinator_state::Cluster;
@@ -66,7 +66,8 @@ impl Coordinator {
 }
 
 fn describe_group(group: &Group) -> DescribedGroup {
-    // During a rebalance, the members' protocols may no longer match the selected protocol.
+    // Report the protocol only for a stable group: during a rebalance, members may no longer
+    // support it.
     let protocol_name = group.protocol_name.clone().filter(|_| group.state == State::Stable);
     let members = group.members.values();
     DescribedGroup {
@@ -88,7 +89,8 @@ fn describe_member(member: &Member, protocol_name: Option<&Name>) -> DescribedMe
     }
 }
 
-/// An empty filter matches every value. Case and surrounding whitespace are ignored.
+/// Whether `value` passes a ListGroups filter, ignoring case and surrounding whitespace. An empty
+/// filter matches every value.
 fn matches(filter: &[Name], value: &str) -> bool {
     filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
 }

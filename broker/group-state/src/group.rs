@@ -70,7 +70,7 @@ pub(crate) struct Group {
     /// When the group entered its state. Unknown for records older than value version 2.
     pub(crate) state_timestamp_ms: Option<i64>,
     pub(crate) generation_id: i32,
-    /// `None` for a group that has only ever committed offsets.
+    /// The protocol type, such as `consumer`; `None` if the group has only ever committed offsets.
     pub(crate) protocol_type: Option<Name>,
     pub(crate) protocol_name: Option<Name>,
     pub(crate) leader: Option<Name>,

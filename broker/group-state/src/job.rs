@@ -4,7 +4,7 @@ use crate::assignor::{Assignor, GroupSpec};
 use crate::pattern::{TopicPattern, TopicSearch};
 use crate::{Name, Partitions, TopicNames};
 
-/// Unique within a shard, so that a group can recognize a result that it no longer expects.
+/// Identifies a background job within a shard, so that a group can recognize a stale result.
 pub(crate) type JobId = u64;
 
 #[derive(Debug, PartialEq)]
@@ -41,8 +41,8 @@ impl Job {
                 Output::Assigned { epoch, targets: assignor.assign(&spec) }
             }
             Input::Resolve { pattern, search } => {
-                // Requests are validated, but a log that Kafka wrote can hold a pattern that
-                // exceeds the limits.
+                // Compiling can fail although requests are validated: a log that Kafka wrote can
+                // hold a pattern that exceeds the limits.
                 let compiled = TopicPattern::compile(&pattern).inspect_err(|error| {
                     let error = error.to_string();
                     tracing::warn!(group = &*group_id, error, "cannot refresh a subscription");

@@ -26,7 +26,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// A static member keeps its membership across restarts (KIP-345).
+    /// Whether this is a static member, which keeps its membership across restarts (KIP-345).
     pub(crate) fn is_static(&self) -> bool {
         self.group_instance_id.is_some()
     }

@@ -124,7 +124,7 @@ impl Group {
             }
         };
         if !needs_rebalance {
-            // The member probably missed the response to its last JoinGroup.
+            // Repeat the JoinGroup response, which the member probably missed.
             let mut reply = self.joined_reply(&join.member_id);
             if self.state == State::Stable
                 && let Ok(joined) = &mut reply.result

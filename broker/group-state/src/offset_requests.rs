@@ -135,7 +135,8 @@ impl Coordinator {
             return Ok(());
         }
         if commit.names_no_member() {
-            // TxnOffsetCommit before version 3 cannot name the member.
+            // Accept a transactional commit without a member id, which TxnOffsetCommit lacks before
+            // version 3.
             return if is_transactional { Ok(()) } else { Err(GroupError::UnknownMemberId) };
         }
         let instance_id = commit.group_instance_id.as_deref();

@@ -18,12 +18,12 @@ use pending::Pending;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommittedOffset {
     pub(crate) offset: i64,
-    /// -1 when unknown.
+    /// The leader epoch of the last consumed record, or -1 if unknown.
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: String,
     pub(crate) commit_timestamp_ms: i64,
-    /// Set if the client requested a retention time, which is possible before OffsetCommit version
-    /// 5.
+    /// When the offset expires, if the client requested a retention time (possible before
+    /// OffsetCommit version 5).
     pub(crate) expire_timestamp_ms: Option<i64>,
     /// The topic id, or zero if unknown. Records written by Kafka before 4.1 and records with an
     /// expiry time store none.
@@ -111,7 +111,7 @@ impl Offsets {
         self.count
     }
 
-    /// The replicated value.
+    /// A group's committed offset for a partition, counting only replicated commits.
     pub(crate) fn committed(
         &self,
         group_id: &str,
@@ -121,7 +121,7 @@ impl Offsets {
         self.committed.get(group_id, topic, partition)
     }
 
-    /// The latest appended value, which may not be replicated yet.
+    /// A group's latest offset commit for a partition, which may not be replicated yet.
     pub(crate) fn latest(
         &self,
         group_id: &str,
@@ -134,7 +134,7 @@ impl Offsets {
         }
     }
 
-    /// Replicated values of a group, by topic and partition.
+    /// A group's replicated offset commits, by topic and partition.
     pub(crate) fn committed_of(
         &self,
         group_id: &str,

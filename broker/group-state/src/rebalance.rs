@@ -39,8 +39,8 @@ impl Group {
         self.enter(context, State::PreparingRebalance);
         info!(group = &*self.id, generation = self.generation_id, reason, "preparing to rebalance");
         if is_initial {
-            // Most groups start all their members at once, so the delay saves one rebalance per
-            // member.
+            // Delay the first rebalance. Most groups start all their members at once, so this saves
+            // one rebalance per member.
             let delay_ms = i64::from(context.config.group_initial_rebalance_delay_ms);
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
             let delay = InitialDelay { delay_ms, remaining_ms, member_added: false };
@@ -234,8 +234,8 @@ impl Group {
         let Replacement { generation_id, member_id, token, predecessor, .. } = replacement;
         let waits = self.members.get(&member_id).is_some_and(|it| it.join == Some(token));
         if self.state != State::Stable || self.generation_id != generation_id || !waits {
-            // A rebalance has started meanwhile. The JoinGroup takes part in it, or already has its
-            // response.
+            // Do not respond here: a rebalance has started meanwhile, and it responds to this
+            // JoinGroup or already has.
             return;
         }
         self.take_join(&member_id);

@@ -10,7 +10,7 @@ use crate::{Name, Partitions, TopicPartitions, WriteError};
 /// The reply to the [`Request`](crate::Request) of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// See [`JoinReply`].
+    /// The new generation, or the error of the JoinGroup.
     Join(JoinReply),
     /// The member's assignment.
     Sync(Result<Synced, GroupError>),
@@ -76,9 +76,8 @@ pub struct Joined {
 /// A member as listed in the leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinedMember {
-    /// The member id.
     pub member_id: Name,
-    /// Set for static members.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Name>,
     /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
@@ -98,9 +97,9 @@ pub struct Synced {
 /// The result of LeaveGroup for one member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeftMember {
-    /// Copied from the request.
+    /// The member id that the request named.
     pub member_id: Name,
-    /// Copied from the request.
+    /// The `group.instance.id` that the request named, if any.
     pub group_instance_id: Option<Name>,
     /// `Ok` if the member was removed.
     pub result: Result<(), GroupError>,
@@ -133,9 +132,9 @@ pub struct FetchedOffset {
 /// A group, for DescribeGroups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedGroup {
-    /// `Dead` for a group that does not exist (before version 6).
+    /// The name of the group's state; `Dead` if the group does not exist (before version 6).
     pub state: &'static str,
-    /// Empty when unknown.
+    /// The group's protocol type, such as `consumer`; empty if unknown.
     pub protocol_type: Name,
     /// The selected protocol; empty unless the group is stable.
     pub protocol_name: Name,
@@ -146,9 +145,8 @@ pub struct DescribedGroup {
 /// A member, for DescribeGroups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedMember {
-    /// The member id.
     pub member_id: Name,
-    /// Set for static members.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Name>,
     /// The member's `client.id`.
     pub client_id: Name,
@@ -163,11 +161,10 @@ pub struct DescribedMember {
 /// A group, for ListGroups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedGroup {
-    /// The group id.
     pub group_id: Name,
-    /// Empty when unknown.
+    /// The group's protocol type, such as `consumer`; empty if unknown.
     pub protocol_type: Name,
-    /// `classic` or `consumer`.
+    /// The group's type: `classic` or `consumer`.
     pub group_type: &'static str,
     /// The name of the state. Classic groups and consumer groups have different states.
     pub state: &'static str,

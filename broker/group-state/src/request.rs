@@ -82,11 +82,10 @@ impl ConsumerHeartbeat {
 /// A JoinGroup request, from a consumer, a Connect worker or any other kind of member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Join {
-    /// The group id.
     pub group_id: Name,
-    /// Empty when the member does not have an id yet.
+    /// The id that the coordinator gave the member; empty if it has none yet.
     pub member_id: Name,
-    /// Set by static members (KIP-345).
+    /// The `group.instance.id` of a static member (KIP-345).
     pub group_instance_id: Option<Name>,
     /// The member's `client.id`.
     pub client_id: Name,
@@ -98,14 +97,14 @@ pub struct Join {
     pub session_timeout_ms: i32,
     /// How long a rebalance waits for the member; the session timeout in version 0.
     pub rebalance_timeout_ms: i32,
-    /// `consumer`, `connect`, or anything else.
+    /// The kind of group to join, such as `consumer` or `connect`.
     pub protocol_type: Name,
     /// The protocols that the member supports, in order of preference.
     pub protocols: Vec<Protocol>,
     /// The client's reason for joining, which is logged (KIP-800).
     pub reason: Option<Name>,
-    /// From version 4 on, a new member must first obtain a member id (KIP-394). From version 9 on,
-    /// the leader can be told to keep the current assignment (KIP-814).
+    /// The JoinGroup version. From 4 on, a new member must first obtain a member id (KIP-394). From
+    /// 9 on, the leader can be told to keep the current assignment (KIP-814).
     pub api_version: i16,
 }
 
@@ -132,24 +131,23 @@ impl Join {
 pub struct Protocol {
     /// The assignor's name.
     pub name: Name,
-    /// Opaque to the coordinator, except for the subscribed topics of consumers.
+    /// The member's metadata for this protocol. The coordinator reads only a consumer's subscribed
+    /// topics from it.
     pub metadata: Bytes,
 }
 
 /// A SyncGroup request. The leader's request carries the assignments of all members.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sync {
-    /// The group id.
     pub group_id: Name,
     /// The generation from the member's JoinGroup response.
     pub generation_id: i32,
-    /// The member id.
     pub member_id: Name,
-    /// Set by static members.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Name>,
-    /// Required from version 5 on (KIP-559).
+    /// The protocol type that the member expects. Required from version 5 on (KIP-559).
     pub protocol_type: Option<Name>,
-    /// Required from version 5 on (KIP-559).
+    /// The protocol that the member expects. Required from version 5 on (KIP-559).
     pub protocol_name: Option<Name>,
     /// The assignments by member id; empty unless the member is the leader.
     pub assignments: Vec<(Name, Bytes)>,
@@ -160,20 +158,17 @@ pub struct Sync {
 /// A Heartbeat request of the classic protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
-    /// The group id.
     pub group_id: Name,
     /// The generation the member is in.
     pub generation_id: i32,
-    /// The member id.
     pub member_id: Name,
-    /// Set by static members.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Name>,
 }
 
 /// A LeaveGroup request, from a member or from an admin client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Leave {
-    /// The group id.
     pub group_id: Name,
     /// The members to remove.
     pub members: Vec<LeavingMember>,
@@ -182,9 +177,9 @@ pub struct Leave {
 /// One member that leaves.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeavingMember {
-    /// Empty when a static member is removed by its instance id.
+    /// The id of the member to remove; empty if a static member is removed by its instance id.
     pub member_id: Name,
-    /// Set by static members.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Name>,
     /// The client's reason for leaving, which is logged (KIP-800).
     pub reason: Option<Name>,
@@ -197,13 +192,13 @@ pub struct CommitOffsets {
     pub group_id: Name,
     /// The generation or the member epoch; -1 from clients that do not use group membership.
     pub generation_id: i32,
-    /// Empty from clients that do not use group membership.
+    /// The committing member's id; empty for clients that do not use group membership.
     pub member_id: Name,
-    /// Set by static members.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<Name>,
     /// The retention time that versions 2 to 4 can request. Otherwise the broker's setting applies.
     pub retention_time_ms: Option<i64>,
-    /// The offsets.
+    /// The offsets to commit, by topic.
     pub topics: Vec<TopicPartitions<CommitPartition>>,
     /// The request's version.
     pub api_version: i16,
@@ -257,7 +252,6 @@ pub struct FetchOffsets {
 /// An OffsetDelete request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeleteOffsets {
-    /// The group id.
     pub group_id: Name,
     /// The partitions whose offsets are deleted.
     pub topics: Vec<TopicPartitions<i32>>,
@@ -266,10 +260,9 @@ pub struct DeleteOffsets {
 /// Groups to describe.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeGroups {
-    /// The group ids.
     pub group_ids: Vec<Name>,
-    /// From version 6 on, an unknown group is an error. Earlier versions describe it as `Dead`
-    /// (KIP-1043).
+    /// The DescribeGroups version. From 6 on, an unknown group is an error. Earlier versions
+    /// describe it as `Dead` (KIP-1043).
     pub api_version: i16,
 }
 

@@ -30,7 +30,7 @@ use uuid::Uuid;
 test_each_file::test_each_path! { in "broker/group-state/tests/scripts" => run_script }
 
 fn run_script(path: &Path) {
-    // The macro embeds an absolute path, which is wrong if another clone built this test.
+    // Use a relative path: the macro's absolute one is wrong if another checkout built this test.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut ScriptRunner::new(), path).unwrap();
 }
@@ -346,7 +346,7 @@ impl ScriptRunner {
         Ok(output)
     }
 
-    /// Completes the oldest held write.
+    /// Completes the oldest write that the script's `hold` command has delayed.
     fn written(&mut self, args: &mut Args) -> Result<String> {
         let result = match args.take("error").as_deref() {
             None => Ok(()),

@@ -10,7 +10,7 @@ use crate::directory::Listing;
 use crate::disk::{self, StorageError};
 use crate::segment::{Home, Segment};
 
-/// One line for each segment with aborted transactions, with the fields of [`Checksum`].
+/// The checksum file. It has one line, a [`Checksum`], per segment with aborted transactions.
 const FILE_NAME: &str = "janus-txnindex-checksums";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl AbortChecksums {
         Ok(Self(String::from_utf8_lossy(&bytes).lines().filter_map(Checksum::parse).collect()))
     }
 
-    /// Marks the indexes that do not match for a rebuild.
+    /// Marks each transaction index for a rebuild if it does not match its stored checksum.
     pub(crate) fn invalidate_changed(
         &self,
         home: &Home,
@@ -89,7 +89,8 @@ impl AbortChecksums {
         self.0.iter().filter(|it| it.position_in(segments).is_none()).map(|it| it.base_offset)
     }
 
-    /// Updates the file if an index has changed. After an error, the next call tries again.
+    /// Rewrites the checksum file if a transaction index has changed. After an error, the next call
+    /// tries again.
     pub(crate) fn update(&mut self, directory: &Path, segments: &[Segment]) {
         let current = Self(segments.iter().filter_map(Checksum::of).collect());
         if current != *self {

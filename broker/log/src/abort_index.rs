@@ -33,11 +33,11 @@ impl AbortedTransaction {
     }
 }
 
-/// Consecutive entries in the file.
+/// A summary of consecutive entries in the transaction index file.
 #[derive(Clone, Debug)]
 struct Block {
     bytes: Range<u64>,
-    /// From the lowest first offset to the end of the last marker.
+    /// The offsets that the block's transactions span, including their abort markers.
     offsets: Range<i64>,
     checksum: u32,
 }
@@ -56,7 +56,7 @@ impl Block {
     }
 }
 
-/// Entries in the order of their markers: those of `blocks`, then `recent`.
+/// A segment's aborted transactions, ordered by marker offset: first `blocks`, then `recent`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AbortIndex {
     blocks: Vec<Block>,
@@ -155,7 +155,7 @@ impl AbortIndex {
         Ok(index)
     }
 
-    /// The entries of the markers below `offset`.
+    /// Returns an index of only the transactions whose abort markers are below `offset`.
     pub(crate) fn below(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
         let mut index = self.clone();
         let kept = self.blocks.partition_point(|block| block.offsets.end <= offset);

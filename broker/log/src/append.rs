@@ -348,7 +348,7 @@ impl Log {
     pub(crate) fn roll(&mut self, base_offset: i64, now_ms: i64) -> Result<(), StorageError> {
         let active = self.segments.last_mut().expect("a log has an active segment");
         if active.base_offset == base_offset {
-            // The active segment is empty. The roll was triggered by time or by a zero index size.
+            // Do not roll an empty segment, even if its age or a zero index size calls for it.
             return Ok(());
         }
         active.seal(&self.home)?;
@@ -372,7 +372,7 @@ impl Log {
 /// retain a much larger allocation, such as a 1 MiB request that contains one small batch.
 fn own(record_set: Bytes) -> BytesMut {
     let mut bytes = BytesMut::from(record_set);
-    // This succeeds if much of the allocation is unused, after the batch or before it.
+    // Copy the batch if much of its allocation is unused, which is when `try_reclaim` succeeds.
     match bytes.try_reclaim(bytes.len() / 8) {
         true => BytesMut::from(&bytes[..]),
         false => bytes,

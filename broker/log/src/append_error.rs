@@ -17,16 +17,17 @@ pub enum AppendError {
     /// `CORRUPT_MESSAGE`: corrupted in transit; the producer retries.
     #[error("{0}")]
     CorruptMessage(String),
-    /// `INVALID_RECORD`: a retry would fail again.
+    /// `INVALID_RECORD`: the batch fails validation, and a retry would fail again.
     #[error("{0}")]
     InvalidRecord(String),
-    /// `INVALID_TIMESTAMP` if any record has one, else `INVALID_RECORD`.
+    /// Individual records are invalid: `INVALID_TIMESTAMP` if any has a bad timestamp, otherwise
+    /// `INVALID_RECORD`.
     #[error("{0}")]
     Records(RecordErrors),
     /// `INVALID_RECORD`: the decompressed size exceeds a limit derived from `max.message.bytes`.
     #[error("the batch decompresses to more than {bytes_max} bytes; send smaller batches")]
     DecompressedTooLarge { bytes_max: usize },
-    /// `UNKNOWN_SERVER_ERROR`, as in Kafka.
+    /// `UNKNOWN_SERVER_ERROR`, as in Kafka: the batch cannot be decompressed.
     #[error("{0}")]
     Decompression(BatchError),
     /// `MESSAGE_TOO_LARGE`: one batch exceeds `max.message.bytes`.
@@ -35,28 +36,28 @@ pub enum AppendError {
     /// `RECORD_LIST_TOO_LARGE`: all batches together exceed `segment.bytes`.
     #[error("{bytes} bytes in one append exceed segment.bytes ({bytes_max})")]
     RecordListTooLarge { bytes: usize, bytes_max: usize },
-    /// `OUT_OF_ORDER_SEQUENCE_NUMBER`.
+    /// `OUT_OF_ORDER_SEQUENCE_NUMBER`: the batch does not continue its producer's sequence.
     #[error("{0}")]
     OutOfOrderSequence(ProducerError),
-    /// `INVALID_PRODUCER_EPOCH`.
+    /// `INVALID_PRODUCER_EPOCH`: the producer is fenced by a newer epoch.
     #[error("{0}")]
     InvalidProducerEpoch(ProducerError),
     /// `UNSUPPORTED_FOR_MESSAGE_FORMAT`: message format v0 or v1.
     #[error("{0}")]
     UnsupportedForMessageFormat(BatchError),
-    /// `UNSUPPORTED_COMPRESSION_TYPE`.
+    /// `UNSUPPORTED_COMPRESSION_TYPE`: the batch's codec is not supported.
     #[error("{0}")]
     UnsupportedCompressionType(BatchError),
     /// A leader's batches do not continue this follower's log: fetch again from the log end.
     #[error("batches from offset {first} do not continue the log at {log_end_offset}")]
     OffsetsOutOfOrder { first: i64, log_end_offset: i64 },
-    /// `INVALID_TXN_STATE`.
+    /// `INVALID_TXN_STATE`: the batch does not match the state of its producer's transaction.
     #[error("{0}")]
     InvalidTransactionState(ProducerError),
-    /// `TRANSACTION_COORDINATOR_FENCED`.
+    /// `TRANSACTION_COORDINATOR_FENCED`: the marker has a stale coordinator epoch.
     #[error("{0}")]
     CoordinatorFenced(ProducerError),
-    /// `KAFKA_STORAGE_ERROR`.
+    /// `KAFKA_STORAGE_ERROR`: a file system call failed.
     #[error(transparent)]
     Io(#[from] StorageError),
     /// `KAFKA_STORAGE_ERROR`: an earlier write failed and could not be undone.

@@ -28,7 +28,7 @@ pub type Offsets = BTreeMap<(String, i32), i64>;
 pub enum CheckpointError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The file can be deleted to continue without it. Recovery then starts from the beginning.
+    /// The file cannot be parsed. If it is deleted, log recovery starts from the beginning.
     #[error("{} line {line}: expected {expected}", path.display())]
     Malformed { path: PathBuf, line: usize, expected: &'static str },
 }
@@ -97,7 +97,7 @@ pub fn sync(log_directory: &Path) -> Result<(), StorageError> {
 
 /// Reads the entries of a checkpoint, split at whitespace. A missing file has no entries.
 pub(crate) fn read_lines(path: &Path) -> Result<Vec<Vec<String>>, CheckpointError> {
-    // Kafka creates its checkpoints empty, and writes them later.
+    // Treat an empty file as missing: Kafka creates its checkpoints empty, and fills them later.
     let bytes = disk::read_small(path)?.filter(|it| !it.is_empty());
     let Some(bytes) = bytes else { return Ok(Vec::new()) };
     let text = String::from_utf8_lossy(&bytes);

@@ -125,7 +125,7 @@ struct Source {
     size: u32,
     index_bytes: usize,
     modified_ms: i64,
-    /// Whether its last batch must end at `end_offset`.
+    /// Whether the segment's last batch must end exactly at `end_offset`.
     is_contiguous: bool,
 }
 
@@ -157,7 +157,7 @@ pub struct Cleaned {
     pub(crate) sources: Vec<FileId>,
     pub(crate) segment: Segment,
     pub(crate) end_offset: i64,
-    /// The tombstones and markers that it lacks are below this offset.
+    /// All tombstones and transaction markers that the cleaner removed are below this offset.
     pub(crate) purged_offset: i64,
     pub(crate) truncations: u32,
     pub(crate) reason: Reason,

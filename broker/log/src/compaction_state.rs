@@ -1,4 +1,4 @@
-//! What compaction has done to a log, as far as other replicas and recovery depend on it.
+//! Persists how far a log was compacted and where it may have gaps, for replication and recovery.
 //!
 //! Each value is a small file in the partition directory, so it moves with the log. Apache Kafka
 //! and older releases do not read these files.
@@ -13,12 +13,13 @@ const PURGED: &str = "janus-purged-offset";
 const COMPACTED: &str = "janus-compacted-offset";
 const COPIED_GAPS: &str = "janus-copied-gaps";
 
-/// The offsets that decide whether records of two compacted replicas may be combined.
+/// How far a log was compacted. Decides whether it may be combined with another replica's records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionOffsets {
-    /// No record below this offset is aborted, or superseded by another one below it.
+    /// The offset up to which the log is compacted. No record below it is aborted, or superseded by
+    /// another one below it.
     pub compacted: i64,
-    /// Every tombstone and transaction marker that the log lacks is below this offset.
+    /// All tombstones and transaction markers that compaction has removed are below this offset.
     pub purged: i64,
 }
 
@@ -29,8 +30,8 @@ impl CompactionOffsets {
         Ok(Self { compacted: read(COMPACTED)?, purged: read(PURGED)? })
     }
 
-    /// Whether a log with these offsets may lack a tombstone or marker at or above `from` that
-    /// applies to a record which `other` still has.
+    /// Whether this log may have removed a tombstone or marker at or above `from`, while the
+    /// `other` replica still has a record that it applies to.
     pub(crate) fn has_outrun(self, other: Self, from: i64) -> bool {
         from < self.purged && other.compacted.max(other.purged) < self.purged
     }
@@ -42,7 +43,7 @@ pub(crate) struct CompactionState {
     /// A segment that starts at or above this offset ends exactly where the next one starts. Other
     /// segments may have been cleaned by a program that leaves gaps there.
     contiguous_from: Option<i64>,
-    /// How far another program has cleaned the log, from `load` until `adopt`.
+    /// How far Kafka or an older release has compacted the log. Set by `load`, taken by `adopt`.
     foreign_cleaned: Option<i64>,
     /// The log has gaps that another replica's compaction left, whatever its cleanup policy is now.
     has_copied_gaps: bool,
@@ -69,7 +70,8 @@ impl CompactionState {
         let Some(checkpointed) = checkpointed.filter(|it| *it > state.offsets.compacted) else {
             return Ok((state, checkpointed));
         };
-        // Either another program has cleaned the log, or a repair has made it dirty again.
+        // The cleaner checkpoint is ahead of the stored compacted offset. Either Kafka or an older
+        // release has compacted the log (checked here), or a repair has lowered that offset.
         if state.contiguous_from.is_none() || !listing.has(COMPACTED) {
             state.foreign_cleaned = Some(checkpointed);
         }
@@ -79,8 +81,8 @@ impl CompactionState {
         Ok((state, Some(cleaned_offset)))
     }
 
-    /// Accepts the cleaner's checkpoint for a log that another program has cleaned. Call it once
-    /// the checkpoint is known not to be stale. That program did not record which tombstones and
+    /// Accepts the cleaner checkpoint of a log that Kafka or an older release has compacted. Call
+    /// it once the checkpoint is known not to be stale. Neither records which tombstones and
     /// markers it removed, so any below the checkpoint may be gone.
     pub(crate) fn adopt(&mut self, directory: &Path, cleaned_offset: i64, end_offset: i64) {
         self.offsets.compacted = self.offsets.compacted.max(cleaned_offset);
@@ -88,7 +90,7 @@ impl CompactionState {
             return;
         };
         let purged = self.offsets.purged.max(foreign);
-        // The log must open on a full disk too.
+        // Only warn if the write fails, because the log must open even on a full disk.
         if let Err(error) = self.set_purged(directory, purged) {
             tracing::warn!(%error, "failed to record how far tombstones were removed");
             self.offsets.purged = purged;
@@ -103,7 +105,8 @@ impl CompactionState {
         self.has_copied_gaps
     }
 
-    /// Call it before a batch is appended after a gap.
+    /// Durably records that the log has offset gaps from another replica's compaction. Call it
+    /// before appending a batch after such a gap.
     pub(crate) fn copy_gap(&mut self, directory: &Path) -> Result<(), StorageError> {
         if !self.has_copied_gaps {
             disk::write_new(&directory.join(COPIED_GAPS), &[])?;
@@ -118,7 +121,8 @@ impl CompactionState {
         self.contiguous_from.is_some_and(|from| base_offset >= from)
     }
 
-    /// Call it before the segment at `base_offset` gets a successor that starts at its end.
+    /// Records that each segment from `base_offset` on ends where the next one starts, unless such
+    /// an offset is already recorded. Call it before rolling that segment.
     pub(crate) fn seal(&mut self, directory: &Path, base_offset: i64) -> Result<(), StorageError> {
         match self.contiguous_from {
             None => self.set_contiguous_from(directory, Some(base_offset)),
@@ -162,7 +166,7 @@ impl CompactionState {
         Ok(())
     }
 
-    /// Forgets what applied to records from `end_offset` on, after a truncation.
+    /// Drops the compaction state for offsets from `end_offset` on, after a log truncation.
     pub(crate) fn truncate(
         &mut self,
         directory: &Path,

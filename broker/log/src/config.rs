@@ -87,7 +87,8 @@ impl LogConfig {
         (self.max_message_bytes as usize).saturating_mul(64).max(64 << 20)
     }
 
-    /// The same for a batch that is already in the log, which a higher limit may have admitted.
+    /// The maximum decompressed size of a batch that is already in the log, which may have been
+    /// accepted under a higher limit.
     pub(crate) fn stored_inflated_bytes_max(&self) -> usize {
         self.inflated_bytes_max().max(1 << 30)
     }

@@ -1,11 +1,12 @@
-//! The name of the file that says from which offset each segment ends where the next one starts.
+//! Names the marker file that records from which offset a log has no gaps between segments.
 
 use std::path::{Path, PathBuf};
 
-/// The offset is in the name, so that a roll has no contents to sync.
+/// The prefix of the marker file's name. The offset follows it, so that a segment roll has no file
+/// contents to sync.
 const CONTIGUOUS_FROM: &str = "janus-contiguous-from-";
-/// Kafka and older releases remove such files when they open a log. That withdraws the claim, which
-/// their cleaners would break.
+/// The marker file's suffix. It makes Kafka and older releases delete the marker when they open the
+/// log, as intended: their cleaners can leave gaps between segments.
 const CONTIGUOUS_SUFFIX: &str = ".deleted";
 
 pub(crate) fn marker_path(directory: &Path, offset: i64) -> PathBuf {
@@ -16,7 +17,7 @@ pub(crate) fn parse_marker(name: &str) -> Option<i64> {
     name.strip_prefix(CONTIGUOUS_FROM)?.strip_suffix(CONTIGUOUS_SUFFIX)?.parse().ok()
 }
 
-/// Whether a file in a partition directory only waits to be unlinked.
+/// Whether a file name is that of a deleted file that has yet to be unlinked.
 pub(crate) fn is_deleted(name: &str) -> bool {
     name.ends_with(".deleted") && parse_marker(name).is_none()
 }

@@ -148,8 +148,8 @@ impl DiskFile {
         Ok(metadata.len())
     }
 
-    /// Fails if `path` no longer names this file. Writes would still succeed, and be gone at the
-    /// next start.
+    /// Fails if this open file was deleted or replaced at `path`. Writes to it would still succeed,
+    /// but be lost at the next startup.
     pub(crate) fn check_is_at(&self, path: &Path) -> Result<()> {
         let is_replaced = match (self.file.metadata(), path.metadata()) {
             (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),

@@ -55,7 +55,7 @@ pub struct HighWatermarks {
 }
 
 impl HighWatermarks {
-    /// Reads the file, if there is one. Invalid slots are free.
+    /// Loads the high watermark file, if there is one. Slots with invalid contents count as free.
     pub fn read(log_directory: &Path, boot_id: Option<Uuid>) -> Result<Self, StorageError> {
         let path = log_directory.join(FILE_NAME);
         let bytes = disk::read_small(&path)?;
@@ -81,7 +81,8 @@ impl HighWatermarks {
         self.entries.get(&key).is_some_and(|entry| entry.offset > 0)
     }
 
-    /// What the previous process recorded, unless the machine has restarted since.
+    /// The high watermark that the previous broker process recorded for a replica; `None` if the
+    /// machine has rebooted since.
     pub fn committed(&self, key: Key) -> Option<Committed> {
         let entry = self.entries.get(&key).filter(|it| Some(it.boot_id) == self.boot_id)?;
         Some(Committed { offset: entry.offset, epoch: entry.epoch })

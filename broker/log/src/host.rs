@@ -19,10 +19,10 @@ pub struct DiskSpace {
 /// The clock, the disk statistics and the boot id of a machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Host {
-    /// A clock that is never set, for durations that need not survive a restart.
+    /// Reads the monotonic clock, for durations that need not survive a restart.
     pub monotonic_ms: fn() -> i64,
     pub disk_space: fn(&Path) -> io::Result<DiskSpace>,
-    /// Changes whenever the page cache is lost. `None` if it is unknown.
+    /// Returns the kernel's boot id, if known. It changes whenever the page cache is lost.
     pub boot_id: fn() -> Option<Uuid>,
 }
 

@@ -54,7 +54,7 @@ pub struct Log {
     pub(crate) verifications: Verifications,
     /// Offset of the newest producer snapshot; -1: there is none.
     pub(crate) snapshot_offset: i64,
-    /// The contents of their file.
+    /// The checksums of the transaction indexes, as stored in their checksum file.
     pub(crate) abort_checksums: AbortChecksums,
     pub(crate) tail: Arc<Tail>,
     /// The monotonic time of the creation if this process created the log at offset 0, otherwise
@@ -62,7 +62,7 @@ pub struct Log {
     pub(crate) created_ms: i64,
     /// The time of the last append, or the time the log was opened.
     pub(crate) appended_ms: i64,
-    /// The same on the monotonic clock.
+    /// The monotonic time of the last append, or of opening the log.
     pub(crate) idle_since_ms: i64,
     /// When the oldest record that is not synced was appended, on the monotonic clock.
     pub(crate) unsynced_since_ms: Option<i64>,
@@ -74,7 +74,7 @@ pub struct Log {
     /// Files renamed to `.deleted`, each with the monotonic time after which it may be unlinked.
     pub(crate) retired: Vec<(PathBuf, i64)>,
     pub(crate) tail_copies: Vec<TailCopy>,
-    /// Those of `tail_copies` that expire once this log has their offsets again.
+    /// The `.truncated` backup files that expire once this log has fetched their offsets again.
     pub(crate) copies_until_fetched: Vec<TailCopy>,
     /// The offset from which this log may be the only copy of committed records ([`Log::hold`]).
     pub(crate) hold: Option<i64>,
@@ -168,14 +168,14 @@ impl Log {
         self.compaction.offsets()
     }
 
-    /// Durably records that the log lacks no tombstone or marker at or above `offset`. A follower
-    /// calls it before it appends records of a leader that has removed some.
+    /// Durably records that compaction has removed tombstones and markers only below `offset`. A
+    /// follower calls it before it appends records of a leader that has removed some.
     pub fn set_purged_offset(&mut self, offset: i64) -> Result<(), StorageError> {
         self.compaction.set_purged(&self.home.directory, offset)
     }
 
-    /// Call it before appending records of a leader that does not report its purged offset. Any
-    /// record that they lack may have been a tombstone or a marker.
+    /// Treats every offset missing from `record_set` as a removed tombstone or marker. Call it
+    /// before appending records of a leader that does not report how far it has removed those.
     pub fn assume_purged(&mut self, record_set: &[u8]) -> Result<(), StorageError> {
         let (mut next_offset, mut purged) = (self.log_end_offset, self.compaction_offsets().purged);
         for (_, header) in records::batches(record_set).map_while(Result::ok) {
@@ -236,7 +236,7 @@ impl Log {
         self.config = config;
     }
 
-    /// From `partition.metadata`; `None` until [`Self::assign_topic_id`].
+    /// The topic id in `partition.metadata`; `None` until [`Self::assign_topic_id`].
     pub fn topic_id(&self) -> Option<Uuid> {
         self.topic_id
     }

@@ -1,4 +1,5 @@
-//! The evidence of a deletion that the log start offset checkpoint does not have yet.
+//! Recovers a log start offset that advanced after its checkpoint was last written, from the leader
+//! epoch checkpoint and `janus-log-start-offset`.
 //!
 //! None of these files has a CRC, and followers delete everything below their leader's log start
 //! offset. So a replicated log accepts a deletion only if two files agree on it.
@@ -13,8 +14,8 @@ use crate::segment::{Home, ScanError, Segment};
 
 pub(crate) const FILE_NAME: &str = "janus-log-start-offset";
 
-/// Call it before the leader epochs are written. It never fails, because deletions must work on a
-/// full disk.
+/// Writes the log start offset to its file. Call it before the leader epochs are written. An error
+/// is only logged, because deleting records must work on a full disk.
 pub(crate) fn record(directory: &Path, offset: i64) {
     if let Err(error) =
         disk::write_unsynced(&directory.join(FILE_NAME), offset.to_string().as_bytes())

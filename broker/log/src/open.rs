@@ -50,7 +50,8 @@ pub struct Recovery {
     /// Whether the partition has other replicas. If this log led with too high a log start offset,
     /// they would delete their records below it.
     pub replicated: bool,
-    /// Below this offset, an invalid batch is left to a repair instead of ending the log.
+    /// The high watermark from before a process crash. Recovery does not truncate at an invalid
+    /// batch below it, but leaves the batch to be repaired from another replica.
     pub committed: Option<Committed>,
 }
 
@@ -204,7 +205,7 @@ impl Log {
         }
         log.check_recovery_point(recovery, now_ms)?;
         if let Some(offset) = log.first_corrupt_offset.filter(|it| Some(*it) != skipped) {
-            // The log must open on a full disk too.
+            // Only warn if the write fails, because the log must open even on a full disk.
             if let Err(error) = disk::write_offset(&directory.join(directory::SKIPPED), offset) {
                 tracing::warn!(%error, "failed to record the skipped records");
             }
@@ -274,15 +275,15 @@ impl Log {
         )
     }
 
-    /// The offset before the first segment that is lost with its abort markers. No reader would
-    /// notice that loss in time, because the aborted records may be in earlier segments.
+    /// Finds the first missing segment that had abort markers, and returns the offset before it. A
+    /// read would notice the loss too late, because the aborted records may be in earlier segments.
     fn first_missing_segment(&self, checksums: &AbortChecksums) -> Result<Option<i64>, LogError> {
         for offset in checksums.absent(&self.segments) {
             let index = self.segment_index(offset);
             if offset <= self.log_start_offset || !self.is_contiguous(index) {
                 continue;
             }
-            // Compaction may have merged it into the previous segment.
+            // Check whether compaction has merged the missing segment into the previous one.
             let mut scan = self.segments[index].scan_to(&self.home, offset)?;
             loop {
                 match scan.next_header() {
@@ -322,7 +323,7 @@ impl Log {
                 self.log_end_offset = self.recovery_point;
                 self.roll(self.log_end_offset, now_ms)?;
                 if !replicated {
-                    // No repair can fill the gap, so let readers pass it.
+                    // No other replica can supply the lost records, so let reads skip the gap.
                     self.compaction.allow_gaps_below(&self.home.directory, self.log_end_offset)?;
                 }
                 return Ok(());

@@ -195,13 +195,14 @@ pub enum ProducerError {
         "producer {producer_id} (epoch {producer_epoch}) sent sequence {got}, expected {expected}"
     )]
     OutOfOrderSequence { producer_id: i64, producer_epoch: i16, got: i32, expected: i32 },
+    /// The batch is not transactional, but its producer has an open transaction.
     /// `INVALID_TXN_STATE`.
     #[error("producer {producer_id} sent a non-transactional batch during its transaction")]
     TransactionOpen { producer_id: i64 },
-    /// `INVALID_TXN_STATE`.
+    /// The coordinator has not verified the batch's transaction. `INVALID_TXN_STATE`.
     #[error("the batch of producer {producer_id} is not part of an ongoing transaction")]
     Unverified { producer_id: i64 },
-    /// `TRANSACTION_COORDINATOR_FENCED`.
+    /// The marker has a stale coordinator epoch. `TRANSACTION_COORDINATOR_FENCED`.
     #[error("producer {producer_id} has coordinator epoch {current}, the marker has {got}")]
     CoordinatorFenced { producer_id: i64, got: i32, current: i32 },
 }

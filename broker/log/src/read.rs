@@ -48,14 +48,14 @@ impl Read {
 /// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// `OFFSET_OUT_OF_RANGE`.
+    /// `OFFSET_OUT_OF_RANGE`: the requested offset is outside the log.
     #[error("offset {from} is outside {log_start_offset}..={log_end_offset}")]
     OffsetOutOfRange { from: i64, log_start_offset: i64, log_end_offset: i64 },
     /// `CORRUPT_MESSAGE`: the file is corrupt at the record at `offset`. Other replicas may have an
     /// intact copy.
     #[error("{} at byte {position}, offset {offset}: {error}", path.display())]
     Corrupt { path: PathBuf, position: u64, offset: i64, error: BatchError },
-    /// `KAFKA_STORAGE_ERROR`.
+    /// `KAFKA_STORAGE_ERROR`: a file system call failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -76,7 +76,7 @@ impl ReadError {
 #[derive(Clone, Copy, Debug)]
 struct ReadBounds {
     from: i64,
-    /// Only batches that end before this offset.
+    /// The read returns only batches that end before this offset.
     limit_offset: i64,
     bytes_max: usize,
     at_least_one: bool,
@@ -228,7 +228,7 @@ struct Extent {
     /// The index lookup that yields the position at which to start scanning.
     start: Lookup<OffsetEntry>,
     end: u32,
-    /// From the base offset of this segment to that of the next one.
+    /// The segment's offset range, from its base offset to that of the next segment.
     offsets: Range<i64>,
     /// Whether the last batch must end where the next segment starts.
     is_contiguous: bool,
@@ -282,7 +282,8 @@ impl ColdRead {
         let bytes_max = self.bounds.bytes_max.min(COLD_BYTES_MAX);
         let from = self.bounds.from;
         let start = entry.map_or(0, |entry| entry.position.min(extent.end));
-        // No predecessor confirms the base offset of the indexed batch, so the entry must.
+        // Check the first batch's base offset against its index entry, because the scan reads no
+        // earlier batch to check it against.
         let indexed = entry.map(|it| extent.offsets.start + i64::from(it.relative_offset));
         let indexed = indexed.filter(|_| start > 0);
         // The index entry may point to a large batch before the requested one, so a large read
@@ -316,7 +317,8 @@ impl ColdRead {
                 return self.read_without_index(extent, mode);
             }
             if header.last_offset() >= from {
-                // The index has confirmed a batch that no other precedes in this scan.
+                // If the scan began at this batch, its index entry has confirmed its offsets, so do
+                // not treat it as following a gap.
                 break (
                     header,
                     if indexed.is_some() && buffer.at == start { from } else { passed },
@@ -336,7 +338,8 @@ impl ColdRead {
         let checked = check(buffer.bytes().slice(range), extent.offsets.clone(), passed);
         let (bytes, skip) = checked.map_err(|error| extent.corrupt(buffer.at, from, error))?;
         let Some(Skip { position, offsets }) = skip else { return Ok(Some(bytes)) };
-        // If the base offset is corrupt, a reader would miss records, or get those of another offset.
+        // The last batch follows an offset gap, so check its base offset against the next batch. If
+        // it is corrupt, a reader would miss records, or get those of another offset.
         let at = buffer.at;
         let mut next = Buffer::new(extent, mode, from, at + bytes.len() as u32, HEADER_BYTES)?;
         match next.header() {
@@ -351,7 +354,8 @@ impl ColdRead {
         }
     }
 
-    /// For an index entry that contradicts the batches. Their order shows which of the two is corrupt.
+    /// Reads the segment from its start, because an index entry contradicts the batches. The order
+    /// of the batches then shows whether the index or the log is corrupt.
     fn read_without_index(
         &self,
         extent: &Extent,
@@ -367,7 +371,7 @@ impl ColdRead {
     }
 }
 
-/// A read buffer over an extent, positioned at the start of a batch.
+/// A read buffer over a segment file, positioned at the start of a batch.
 struct Buffer<'a> {
     extent: &'a Extent,
     mode: ReadMode<'a>,
@@ -462,15 +466,16 @@ impl Extent {
     }
 }
 
-/// A batch that starts after the offset that its reader expects next.
+/// A batch that follows an offset gap.
 struct Skip {
     position: usize,
-    /// From the end of the previous batch to the end of this one.
+    /// The offsets of the gap and of the batch that follows it.
     offsets: Range<i64>,
 }
 
 /// Returns the batches before the first corrupt one, or an error if the first batch is corrupt.
-/// Also returns what the last of them skips. The batch before the first one ends at `passed`.
+/// Also reports any offset gap before the last batch returned. `passed` is the end offset of the
+/// batch that precedes `bytes`.
 fn check(
     bytes: Bytes,
     mut offsets: Range<i64>,

@@ -101,7 +101,8 @@ impl Log {
                 Err(error) => {
                     let is_flushed = end_offset < self.recovery_point;
                     let committed = committed.filter(|it| !is_flushed && end_offset < it.offset);
-                    // Neither a flushed nor a committed batch is torn, so keep what follows it.
+                    // Keep the records after a corrupt batch that is committed, or flushed with no
+                    // other replica to fetch from. Such a batch cannot be a torn write.
                     if !(irreplaceable && is_flushed || committed.is_some()) {
                         break Some(Torn { position, error });
                     }
@@ -174,7 +175,8 @@ impl Log {
         }
         mutants::reach(RecoveryPath::SegmentGap);
         if irreplaceable && end < self.recovery_point {
-            // As after a corrupt batch that was flushed, keep what follows.
+            // The missing records were flushed, so record the gap as corruption and keep the later
+            // segments.
             self.first_corrupt_offset =
                 Some(self.first_corrupt_offset.map_or(end, |it| it.min(end)));
             return None;
@@ -241,15 +243,15 @@ fn epoch_of_skipped(
     if known >= Some(following) {
         return Ok(epochs.epoch_of(offset));
     }
-    // The corrupt header counts only if a neighbor confirms it.
+    // Trust the leader epoch in the corrupt batch's header only if an adjacent batch has it too.
     let Some(own) = own.filter(|it| it.base_offset == offset) else { return Ok(None) };
     let is_one_batch = own.size_bytes() == (end - position) as usize;
     let epoch = own.partition_leader_epoch;
     Ok((epoch == following || is_one_batch && Some(epoch) == known).then_some(epoch))
 }
 
-/// Like [`next_valid_batch`], but rejects a batch that skips offsets which the next one has. Its
-/// base offset is corrupt, and everything after it would look like a torn write.
+/// Like [`next_valid_batch`], but rejects a batch that follows an offset gap and overlaps the next
+/// batch. Its base offset is corrupt, and would make all later batches look like a torn write.
 fn next_confirmed_batch(
     scan: &mut Scanner,
     expected_offset: i64,

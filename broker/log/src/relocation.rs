@@ -24,7 +24,8 @@ use crate::retention::DeletedLog;
 const MARKER: &str = "janus-move";
 const COMPLETE: &str = "\ncomplete";
 const BLOCK_BYTES: u64 = 1 << 20;
-/// A file modified more recently than this may change again without a new modification time.
+/// The age at which a file's modification time can be trusted. A newer file may change again
+/// without getting a new time.
 const SETTLED_MS: i64 = 2000;
 
 /// A callback that receives the size of each copied block, and may throttle or stop the pass.
@@ -201,7 +202,7 @@ fn copy_range(
             return Ok(ControlFlow::Break(()));
         }
     }
-    // Retention uses this time for records without timestamps.
+    // Preserve the modification time, which retention uses for records without timestamps.
     target.set_modified_ms(modified_ms)?;
     target.sync().map(ControlFlow::Continue)
 }

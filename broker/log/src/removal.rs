@@ -93,7 +93,7 @@ impl fmt::Display for Reason {
 pub(crate) enum Extent {
     /// From the first offset up to the second, exclusive.
     Offsets(i64, i64),
-    /// The records in that range that compaction does not keep.
+    /// The records that compaction removes between these two offsets.
     Superseded(i64, i64),
     /// The corrupt bytes of the segment with these offsets.
     Corrupt(i64, i64),

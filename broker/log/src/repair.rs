@@ -1,4 +1,5 @@
-//! Replaces a corrupt range with another replica's copy. No intact batch is ever removed.
+//! Repairs a corrupt range of a segment with a copy of those batches from another replica. No
+//! intact batch is ever removed.
 //!
 //! A copy of the same size overwrites the corrupt bytes, which needs no space. Any other copy, as
 //! from a replica that has compacted differently, is spliced into a new file that then replaces the
@@ -27,7 +28,7 @@ use crate::scrub::CorruptRange;
 use crate::segment::{Found, Home, IntactBatches, Segment, end_of_batches, valid_batches};
 use crate::shared::{FileId, segment_path};
 
-/// The most that one repair step replaces. A larger range takes several.
+/// The maximum number of bytes that one repair step replaces. A larger range takes several steps.
 pub const REPAIR_BYTES_MAX: usize = 64 << 20;
 const BLOCK_BYTES: u32 = 1 << 20;
 
@@ -35,7 +36,7 @@ const BLOCK_BYTES: u32 = 1 << 20;
 #[derive(Clone, Debug, Default)]
 pub struct RangeCopy {
     pub batches: Bytes,
-    /// Those of the other replica.
+    /// How far the replica that supplied the batches has compacted its log.
     pub compaction: CompactionOffsets,
 }
 
@@ -94,28 +95,28 @@ struct Rewrite {
     truncations: u32,
 }
 
-/// The verified batches of a copy that fall into a corrupt range.
+/// The verified batches from another replica that replace a corrupt range.
 #[derive(Debug)]
 struct Replacement {
     batches: Bytes,
-    /// From the start of the range to the end of the last batch.
+    /// The replaced offsets, from the start of the corrupt range to the end of the last batch.
     offsets: Range<i64>,
     /// The offsets of the control batches.
     markers: Vec<i64>,
-    /// Whether the range has no other records.
+    /// Whether these batches replace the whole corrupt range.
     is_complete: bool,
-    /// The base offset of the first batch of the copy that skips offsets.
+    /// The base offset of the first replacement batch that follows an offset gap.
     first_gap_end: Option<i64>,
 }
 
 impl Log {
-    /// The offsets of a range that a copy must cover: those that have not been deleted.
+    /// The offsets of a corrupt range that another replica must supply: those not yet deleted.
     pub fn needed_offsets(&self, range: &CorruptRange) -> Range<i64> {
         range.offsets.start.max(self.log_start_offset)..range.offsets.end
     }
 
-    /// Verifies `copy` and starts to replace `range` with it. The copy starts at the first of
-    /// [`Self::needed_offsets`]. If it ends before their end, the rest remains a corrupt range.
+    /// Verifies another replica's batches (`copy`) and starts to replace the corrupt `range` with
+    /// them. They must begin at [`Self::needed_offsets`]. Whatever they do not cover stays corrupt.
     pub fn begin_repair(
         &mut self,
         range: &CorruptRange,
@@ -128,8 +129,8 @@ impl Log {
         let replacement = self.verify(range, copy)?;
         let index = self.segment_index(range.segment);
         let source = self.segments[index].log(&self.home)?;
-        // This restores what was there, however the two logs were compacted. The next search shows
-        // whether anything else is missing.
+        // If the corrupt bytes are recognizably the same batches, overwrite them in place. That is
+        // safe however the two logs were compacted, and the next scan finds anything still missing.
         if let Some(recognized) = recognized_start(&source, range, &replacement.batches)? {
             source.write_at(range.bytes.start.into(), &recognized)?;
             mutants::reach(RecoveryPath::RepairInPlace);
@@ -167,8 +168,8 @@ impl Log {
         self.plan_rewrite(index, range, replacement, now_ms)
     }
 
-    /// The batches with which the corrupt bytes of `range` begin, if `copy` reveals them. Unlike the
-    /// copy for a repair, this one may start anywhere.
+    /// Finds the batches with which the corrupt `range` begins among another replica's batches.
+    /// Unlike in [`Self::begin_repair`], `copy` may start at any offset.
     pub fn recognize(&self, range: &CorruptRange, copy: &RangeCopy) -> Option<RangeCopy> {
         let index = self.segment_index(range.segment);
         let file = self.segments[index].log(&self.home).ok()?;
@@ -176,7 +177,8 @@ impl Log {
         if let Some(batches) = with_second_corrected(&stored, range, &copy.batches) {
             return Some(RangeCopy { batches, ..*copy });
         }
-        // Compaction may have emptied it here, but keeps the last batch of a segment.
+        // The range may be the segment's last batch, whose header compaction keeps even after it
+        // has removed all its records.
         let is_last_batch = self.is_contiguous(index)
             && range.bytes.end == self.segments[index].size
             && (HEADER_BYTES..2 * HEADER_BYTES).contains(&range.bytes.len());
@@ -229,8 +231,8 @@ impl Log {
         Ok(Replacement { batches, offsets, markers, is_complete, first_gap_end })
     }
 
-    /// Checks that the replacement accounts for the batches in the range that have a valid CRC. Such
-    /// batches are there if a base offset is corrupt, and then the range's offsets may be wrong too.
+    /// Checks that the repair loses no batch with a valid CRC. A corrupt range contains such
+    /// batches if a base offset is corrupt, and then the range's offsets may be wrong too.
     fn check_removal(
         &self,
         file: &Arc<DiskFile>,
@@ -247,9 +249,10 @@ impl Log {
             replaced().map(|it| (it.base_offset, it.next_offset())).collect();
         let is_compacted = !range.offsets.is_empty() && other.compacted > range.offsets.start;
         let is_trimmed = range.offsets.start < self.log_start_offset;
-        // Without its true offset, the batch with the corrupt one may be among those that are gone.
-        // And compaction changes the CRC of a batch that it filters, on either replica. A repair
-        // lowers the compacted offset, so the batches themselves count as evidence too.
+        // Allow one batch without a replacement if records were deleted or compacted: the true
+        // offset of a batch with a corrupt base offset is unknown, and compaction on either replica
+        // changes CRCs. Look for signs of compaction in the batches too, because a repair lowers
+        // the compacted offset.
         let valid = valid_batches(file.clone(), range.bytes.clone())?;
         let shows_filtering = |it: BatchHeader| {
             it.delete_horizon_ms().is_some() || it.records_count <= it.last_offset_delta
@@ -261,7 +264,7 @@ impl Log {
         for header in valid {
             let is_gone = range.offsets.contains(&header.base_offset)
                 && (is_compacted || header.next_offset() <= self.log_start_offset);
-            // A filtered batch keeps its offsets.
+            // Match by offsets too: compaction changes a batch's CRC, but not its offsets.
             let is_replaced = extents.remove(&(header.base_offset, header.next_offset()))
                 && is_filtered
                 || crcs.contains(&header.crc);
@@ -272,7 +275,8 @@ impl Log {
         Ok(())
     }
 
-    /// Accounts for records of a replica that has compacted less, or purged more, than this log.
+    /// Adjusts this log's compaction offsets for a repair from a replica that has compacted less,
+    /// or removed more tombstones.
     fn adopt_compaction(
         &mut self,
         range: &CorruptRange,
@@ -306,7 +310,8 @@ impl Log {
         }
         let segment = &self.segments[index];
         let offsets = segment.base_offset..self.segment_end_offset(index);
-        // The rest of an incomplete replacement is found again as long as its bytes are there.
+        // If the replacement is partial, keep the corrupt bytes, so that the next scan finds the
+        // part that is still missing.
         let replaced_end =
             if replacement.is_complete { range.bytes.end } else { range.bytes.start };
         if replacement.is_complete
@@ -323,7 +328,8 @@ impl Log {
                 && (!is_replaced || replacement.markers.contains(&it.last_offset))
         });
         if !replacement.markers.is_empty() {
-            // Their entries may have been lost with their segment.
+            // Index the replacement's abort markers, whose entries may have been lost with the
+            // segment.
             aborts.extend(self.aborts_of(range.offsets.start, &replacement.batches)?);
             aborts.sort_by_key(|it| (it.last_offset, it.first_offset));
             aborts.dedup_by_key(|it| it.last_offset);
@@ -374,7 +380,7 @@ impl Log {
     }
 }
 
-/// The first bytes of a range, as far as the file has them.
+/// Reads up to `bytes_max` bytes from the start of a corrupt range, or fewer if the file ends.
 fn stored_start(
     file: &DiskFile,
     range: &CorruptRange,
@@ -402,8 +408,8 @@ fn with_second_corrected(stored: &[u8], range: &CorruptRange, copy: &[u8]) -> Op
         .then(|| [&stored[first_at], &copy[at]].concat().into())
 }
 
-/// The first batches of `copy`, as far as the corrupt bytes of a range begin with them. A batch is
-/// recognized by any part that has survived: its base offset and length, its CRC, or the rest.
+/// The leading batches of `copy`, from another replica, that match the corrupt bytes of `range`. A
+/// batch matches if any one part is equal: its base offset and length, its CRC, or the rest.
 fn recognized_start(
     file: &DiskFile,
     range: &CorruptRange,
@@ -418,7 +424,8 @@ fn recognized_start(
     };
     let all = batches(copy).map_while(Result::ok).map(|(at, _)| at);
     let end = all.take_while(is_recognized).last().map(|at| at.end);
-    // A part that is stored already would repair nothing, and the next attempt would find it again.
+    // Ignore a partial match that equals the stored bytes: writing it would repair nothing, and
+    // every retry would find it again.
     let end = end.filter(|end| *end == range.bytes.len() || stored[..*end] != copy[..*end]);
     Ok(end.map(|end| copy.slice(..end)))
 }
@@ -464,7 +471,8 @@ impl Rewrite {
         append(&self.replacement.batches)?;
         self.copy(self.replaced.end..self.size, &mut append)?;
 
-        // Recovery derives from a swap file's last batch which segments it replaces.
+        // Reject a new file that ends beyond this segment's offsets: recovery uses the last batch
+        // of a `.swap` file to decide which segments it replaces.
         if end_of_batches(file.clone(), segment.size, self.offsets.start)? > self.offsets.end {
             return Err(RepairError::CorruptEnd);
         }

@@ -47,7 +47,8 @@ impl Log {
         }
         self.write_abort_checksums();
         self.verifications.clear();
-        // The removal of the snapshots must be durable before anything new counts as synced.
+        // Make the next flush sync the directory, so that the removal of producer snapshots is
+        // durable before any new record counts as flushed.
         self.directory_changes += 1;
         let loaded = self.load_producers(&directory::list_snapshots(&self.home.directory)?);
         self.producers_are_stale = matches!(loaded, Err(LogError::Storage(_)));
@@ -103,7 +104,7 @@ impl Log {
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
         let snapshots = directory::list_snapshots(&self.home.directory)?;
         let (from, mut producers) = self.latest_snapshot(&snapshots, offset)?;
-        // Another corrupt range must not prevent this repair.
+        // Fail only on I/O errors: corruption elsewhere in the log must not prevent this repair.
         if let Err(LogError::Storage(error)) =
             self.replay(&mut producers, from..offset, &mut |_| Ok(()))
         {

@@ -1,5 +1,5 @@
-//! What a full log directory can give up: reserved space, because deleting records takes a few
-//! writes, and the logs that are marked as incomplete copies of lost replicas.
+//! The space that a full log directory can free: a reserve file, because deleting records takes a
+//! few writes, and the incomplete logs that are being replicated to replace lost replicas.
 
 use std::io;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::host::{DiskSpace, Host};
 const FILE_NAME: &str = "janus-reserved-space";
 const TEST_FILE_NAME: &str = "room.tmp";
 const REPAIR_COPY: &str = "janus-repair-copy";
-/// The reserve is at most the disk's size divided by this, which matters on small disks.
+/// Caps the reserved space at 1/32 of the disk, which matters on small disks.
 const DISK_SHARE: u64 = 32;
 const HEADROOM_BYTES_MAX: u64 = 16 << 20;
 
@@ -41,7 +41,7 @@ pub fn take(
         return Ok(());
     }
     let (path, test_file) = (directory.join(FILE_NAME), directory.join(TEST_FILE_NAME));
-    // A crash may have interrupted a test write.
+    // Remove the test file that a crash may have left behind.
     disk::remove(&test_file)?;
     let space = (host.disk_space)(directory).map_err(StorageError::of("inspect", directory))?;
     let bytes = size_bytes(space, configured_bytes);
@@ -87,7 +87,8 @@ pub fn probe(directory: &Path) -> Result<(), StorageError> {
     DiskFile::open(&path).map(drop)
 }
 
-/// Marks a new log as the copy of a lost replica. The log's first sync makes the marker durable.
+/// Creates the marker file of a new log that is being replicated to replace a lost replica. The
+/// log's first sync makes the marker durable.
 pub fn mark_repair_copy(partition_directory: &Path) -> Result<(), StorageError> {
     disk::write_new(&partition_directory.join(REPAIR_COPY), &[])
 }
@@ -96,7 +97,7 @@ pub fn is_repair_copy(partition_directory: &Path) -> bool {
     partition_directory.join(REPAIR_COPY).exists()
 }
 
-/// Removes the marker. The caller must sync the directory.
+/// Removes the marker file of [`mark_repair_copy`]. The caller must sync the directory.
 pub fn unmark_repair_copy(partition_directory: &Path) -> Result<(), StorageError> {
     disk::remove(&partition_directory.join(REPAIR_COPY))
 }

@@ -96,7 +96,7 @@ impl Log {
         Ok(Removed { expired: self.take_expired_files().expired, ..removed })
     }
 
-    /// The monotonic time at which a file that is retired now may be unlinked.
+    /// The monotonic time at which the files of a segment that is deleted now may be unlinked.
     pub(crate) fn unlink_time_ms(&self) -> i64 {
         self.home.monotonic_ms().saturating_add(self.config.file_delete_delay_ms)
     }
@@ -113,8 +113,8 @@ impl Log {
         Removed { expired: expired.map(|(path, _)| path).collect(), ..Removed::default() }
     }
 
-    /// The same whatever the delay, for a disk that needs the space. Reads in progress keep their
-    /// files open.
+    /// Takes the files of all deleted or replaced segments, ignoring `file.delete.delay.ms`, for a
+    /// disk that needs the space. Reads in progress keep their files open.
     pub fn take_retired_files(&mut self) -> Removed {
         let expired = self.retired.drain(..).map(|(path, _)| path).collect();
         Removed { expired, ..Removed::default() }

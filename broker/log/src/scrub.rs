@@ -13,15 +13,16 @@ use crate::log::Log;
 use crate::segment::{Found, IntactBatches, gap_before};
 use crate::shared::{FileId, segment_path};
 
-/// A search reports no more than this. The next one finds the rest once these are repaired.
+/// The maximum number of corrupt ranges that one scan reports. The next scan finds the rest once
+/// these are repaired.
 const RANGES_MAX: usize = 1_000;
 
 /// A part of a segment whose records are unreadable or missing.
 #[derive(Clone, Debug)]
 pub struct CorruptRange {
-    /// The offsets between the intact batches around it.
+    /// The affected offsets: those between the intact batches before and after the range.
     pub offsets: Range<i64>,
-    /// The base offset of its segment.
+    /// The base offset of the segment that contains the range.
     pub segment: i64,
     pub(crate) bytes: Range<u32>,
     pub(crate) file_id: FileId,
@@ -37,13 +38,13 @@ impl fmt::Display for CorruptRange {
     }
 }
 
-/// A search of one segment, which the caller advances at its own pace.
+/// A scan of one segment for corruption, which the caller advances at its own pace.
 #[derive(Debug)]
 pub struct SegmentCheck {
-    /// From the base offset of the segment to that of the next one, or to the log end offset.
+    /// The offsets to scan: from the segment's base offset to the next one's, or to the log end.
     pub offsets: Range<i64>,
     batches: IntactBatches,
-    /// A copy of the log's. The CRC does not cover the leader epoch of a batch.
+    /// The log's leader epoch cache, to verify each batch's epoch, which the CRC does not cover.
     epochs: Epochs,
     size: u32,
     is_contiguous: bool,
@@ -56,8 +57,8 @@ pub struct SegmentCheck {
 }
 
 impl Log {
-    /// Plans a search of the segment that contains `offset`, or of the first one if the log starts
-    /// later. It ends at `limit_offset`. `None` if there is nothing to search below that limit.
+    /// Plans a corruption scan of the segment that contains `offset`, or of the first one if the
+    /// log starts later. It ends at `limit_offset`. `None` if there is nothing below that limit.
     pub fn plan_check(
         &self,
         offset: i64,
@@ -116,7 +117,7 @@ impl SegmentCheck {
                 Some(Found::Batch(at, header, batch)) => {
                     read += batch.len();
                     let epoch = header.partition_leader_epoch;
-                    // Batches from before leader epochs have -1.
+                    // Check the leader epoch, unless the batch predates leader epochs (-1).
                     if epoch != -1
                         && self.epochs.epoch_of(header.base_offset).is_some_and(|it| it != epoch)
                     {
@@ -151,7 +152,7 @@ impl SegmentCheck {
         self.is_done
     }
 
-    /// What the search has found. Confirm each range with [`Log::has_range`].
+    /// The corrupt ranges that the scan found. Check that each is current with [`Log::has_range`].
     pub fn into_ranges(self) -> Vec<CorruptRange> {
         self.ranges
     }

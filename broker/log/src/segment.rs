@@ -26,7 +26,7 @@ pub(crate) const SUFFIXES: [&str; 5] = ["log", "index", "timeindex", "txnindex",
 /// Suffixes of the files that compaction replaces. `log` must come last.
 pub(crate) const REPLACED_SUFFIXES: [&str; 4] = ["index", "timeindex", "txnindex", "log"];
 
-/// Background work leaves the disk's size divided by this free.
+/// Background work, such as compaction, leaves 1/200 of the disk free for appends.
 const APPEND_MARGIN_SHARE: u64 = 200;
 
 /// The directory of a log, and the broker-wide state through which its files are opened.
@@ -43,7 +43,7 @@ impl Home {
             Ok(disk) if disk.total_bytes > 0 => {
                 disk.free_bytes.saturating_sub(disk.total_bytes / APPEND_MARGIN_SHARE)
             }
-            // The write itself fails if there is no space.
+            // The free space is unknown, so set no limit. A write fails if the disk is full.
             _ => u64::MAX,
         }
     }
@@ -264,7 +264,8 @@ impl Segment {
         }
         self.size += bytes.len() as u32;
         if self.offset_index.must_write() || self.time_index.must_write() {
-            // The append has succeeded, and a lagging index only slows down lookups.
+            // Do not fail the append if the index write fails: a lagging index only slows down
+            // lookups.
             if let Err(error) = self.write_indexes(home) {
                 tracing::warn!(%error, "cannot write an index; will retry");
             }

@@ -82,7 +82,7 @@ impl Shared {
         self.next_guard.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The file of that id if it is open. This does not count as a use.
+    /// The cached open file with this id, if any. Does not mark it as recently used.
     pub(crate) fn peek(&self, id: FileId) -> Option<Arc<DiskFile>> {
         lock(&self.files).files.get(&id).map(|known| known.file.clone())
     }

@@ -101,8 +101,8 @@ pub fn read_copy(
     Ok((!batches.is_empty()).then(|| RangeCopy { batches: batches.into(), compaction }))
 }
 
-/// Reads batches from a `.truncated` file, from the one that contains `offset`. It is unknown how far
-/// the file was compacted, so the copy ends before the first record that is missing.
+/// Reads batches from a `.truncated` backup file, from the one that contains `offset`. Stops at the
+/// first missing record, because it is unknown how far the file was compacted.
 pub fn read_tail_copy(
     path: &Path,
     offset: i64,
@@ -130,7 +130,7 @@ pub fn read_tail_copy(
     Ok((!batches.is_empty()).then(|| RangeCopy { batches: batches.into(), compaction }))
 }
 
-/// The path for a new stray of the log in `directory`.
+/// The path to which the log in `directory` is moved when it is set aside as a stray.
 pub fn path_for(directory: &Path, unique: Uuid) -> PathBuf {
     directory::retired_path(directory, unique, "stray")
 }
@@ -145,7 +145,7 @@ pub fn read_description(directory: &Path) -> Result<Option<Vec<u8>>, StorageErro
     disk::read_small(&directory.join(DESCRIPTION))
 }
 
-/// Writes the broker's metadata about a stray. The file is durable on return.
+/// Durably writes the broker's metadata about a stray (a log that is kept but not served).
 pub fn write_description(directory: &Path, description: &[u8]) -> Result<(), StorageError> {
     disk::write_atomically(&directory.join(DESCRIPTION), description)?;
     disk::sync_directory(directory)
@@ -155,7 +155,7 @@ pub fn remove_description(directory: &Path) -> Result<(), StorageError> {
     disk::remove(&directory.join(DESCRIPTION))
 }
 
-/// Assigns a stray to a topic.
+/// Sets the topic id of a stray (a log that is kept but not served).
 pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageError> {
     directory::write_topic_id(directory, topic_id)?;
     directory::metadata_file(directory)?.sync()
@@ -175,8 +175,9 @@ pub struct SuffixCopy {
 }
 
 impl SuffixCopy {
-    /// Durably copies the records to a new stray, at the [`path_for`] of `unique`. Until it is
-    /// complete it has the name of a deleted log, so a crash leaves no partial stray.
+    /// Durably copies the records to a new stray (a log that is kept but not served), named by
+    /// [`path_for`]. Until it is complete it is named like a deleted log, so a crash leaves no
+    /// partial stray.
     pub fn execute(&self, unique: Uuid, description: &[u8]) -> Result<(), StorageError> {
         let partial = directory::retired_path(&self.directory, unique, "delete");
         if let Err(error) = self.write(&partial, description) {
@@ -200,7 +201,7 @@ impl SuffixCopy {
     }
 }
 
-/// A stray could not be appended to a log.
+/// Why the records of a stray (a log that was set aside) could not be appended to a log.
 #[derive(Debug, thiserror::Error)]
 pub enum SpliceError {
     #[error(transparent)]
@@ -221,7 +222,7 @@ impl Log {
         }
     }
 
-    /// Plans a copy of what [`Log::truncate_to`] would remove.
+    /// Plans a backup of the records that [`Log::truncate_to`] would remove.
     pub fn plan_suffix_copy(&mut self, offset: i64) -> Result<SuffixCopy, LogError> {
         // Counting this as a truncation invalidates any compaction that is in progress.
         self.truncations += 1;
@@ -244,7 +245,8 @@ impl Log {
         Ok(SuffixCopy { summary, previous_epoch, directory, topic_id, parts })
     }
 
-    /// Appends the batches of a stray with their offsets and epochs, and syncs the log.
+    /// Appends the batches of a stray (a log that was set aside) with their original offsets and
+    /// leader epochs, and syncs the log.
     pub fn append_stray(&mut self, stray: &Path, now_ms: i64) -> Result<(), SpliceError> {
         for segment in segments(stray)? {
             let mut scan = scan(stray, segment)?;

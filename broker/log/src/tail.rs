@@ -86,7 +86,7 @@ fn evict(appends: Vec<(Arc<Tail>, u64)>) {
     }
 }
 
-/// The tail of one log.
+/// The in-memory cache of one log's most recent batches.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     entries: Mutex<Entries>,
@@ -108,7 +108,7 @@ pub(crate) struct TailEntry {
 }
 
 impl Tail {
-    /// Adds an append that continues the tail.
+    /// Caches newly appended batches, which must directly follow the cached ones.
     pub(crate) fn push(
         self: &Arc<Self>,
         ring: &Ring,

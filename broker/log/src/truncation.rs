@@ -22,8 +22,8 @@ impl Log {
     /// `offset` is inside a batch or a gap.
     pub fn truncate_to(&mut self, offset: i64, reason: Reason) -> Result<i64, LogError> {
         if offset >= self.log_end_offset {
-            // A leader that appended nothing has an epoch that its successor lacks. If that entry
-            // stayed, the two logs would be reported as diverging forever.
+            // Drop the epoch of a leader that appended nothing. The next leader lacks that epoch,
+            // so the two logs would otherwise be reported as diverging forever.
             self.epochs_unwritten |= self.epochs.truncate_end(self.log_end_offset);
             self.write_epochs()?;
             return Ok(self.log_end_offset);
@@ -54,9 +54,11 @@ impl Log {
     /// batch cannot be located. Only for a replica outside the ISR and the ELR.
     pub fn truncate_corrupt(&mut self, offset: i64) -> Result<i64, LogError> {
         let start_offset = self.log_start_offset;
-        // An open file may have been removed, and would swallow the records that are fetched again.
+        // Close the segment's files: if one was unlinked, refetched records written to it would be
+        // lost.
         self.segments[self.segment_index(offset)].close_files(&self.home);
-        // Truncating in the previous segment only renames the unreadable one.
+        // As a fallback, truncate in the previous segment, which renames the corrupt one without
+        // reading it.
         let before_segment = self.segment_of(offset) - 1;
         let truncated = self.truncate_to(offset.max(start_offset), Reason::Corrupt);
         let truncated = truncated
@@ -118,7 +120,7 @@ impl Log {
     /// The `.truncated` files that may contain `offset`, for [`crate::stray::read_tail_copy`].
     pub fn tail_copies_with(&self, offset: i64) -> Vec<PathBuf> {
         let copies = self.tail_copies.iter().rev();
-        // A torn tail may reach beyond the end offset in its name.
+        // Ignore the end offset in the file name: the backup of a torn write may extend beyond it.
         let copies = copies.filter(|it| it.start_offset <= offset);
         copies.map(|it| it.path(&self.home.directory)).collect()
     }
@@ -211,7 +213,7 @@ impl Log {
     ) -> Result<Option<TailCopy>, StorageError> {
         let (directory, segment) = (&self.home.directory, &self.segments[index]);
         let records = segment_path(directory, segment.base_offset, "log");
-        // An I/O error does not show that the file is gone.
+        // After an I/O error, assume that the file still exists.
         let may_have_records = || records.try_exists().unwrap_or(true) && !records.is_dir();
         let copy = (keeps_copy && segment.size > 0 && may_have_records())
             .then(|| self.next_tail_copy(segment.base_offset));
@@ -224,7 +226,7 @@ impl Log {
     }
 
     fn next_tail_copy(&self, start_offset: i64) -> TailCopy {
-        // The end of a torn tail is unknown.
+        // The end offset of a torn write is unknown, so let the backup cover at least one offset.
         let end_offset = self.log_end_offset.max(start_offset + 1);
         let mut copy = TailCopy { start_offset, end_offset, created_ms: self.appended_ms };
         while self.tail_copies.contains(&copy) {
@@ -246,7 +248,7 @@ impl Log {
         };
         for copy in self.tail_copies.extract_if(.., is_expired) {
             let path = copy.path(&self.home.directory);
-            // An operator may have moved the file away.
+            // Skip a backup file that an operator has moved away.
             if path.is_file() {
                 let removal = Removal::begin(&path, Extent::All, Reason::CopyExpired);
                 let deleted = path.with_extension("deleted");

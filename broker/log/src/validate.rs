@@ -85,18 +85,18 @@ impl Validated {
         })
     }
 
-    /// Lets the record set open a transaction that the coordinator has confirmed under this guard.
+    /// Attaches the verification guard (KIP-890) that lets this record set open a transaction.
     pub fn with_guard(self, guard: Option<VerificationGuard>) -> Self {
         Self { guard, ..self }
     }
 
-    /// Keeps a producer that the log does not know from starting above this sequence, because its
-    /// batch with this sequence may not have been stored, and would then be sent again.
+    /// Sets the highest sequence at which an unknown producer may start. Its batch with this
+    /// sequence may not have been stored, and later batches must not overtake the retry.
     pub fn with_first_sequence(self, first_sequence: Option<i32>) -> Self {
         Self { first_sequence, ..self }
     }
 
-    /// For a coordinator that writes on behalf of a producer: sequence numbers are ignored.
+    /// Disables the sequence check, for a coordinator that writes on behalf of a producer.
     pub fn without_sequences(self) -> Self {
         Self { has_sequences: false, ..self }
     }
@@ -174,7 +174,7 @@ impl Validator<'_> {
         let is_valid = |timestamp| self.timestamp(header.timestamp_type(), timestamp).is_ok();
         !self.config.validate_compressed_records
             && !self.config.compact
-            // Sarama before 1.45.1 always sends -1 as the largest timestamp.
+            // Distrust an impossible maximum timestamp: Sarama before 1.45.1 always sends -1.
             && header.max_timestamp >= header.base_timestamp
             && is_valid(header.base_timestamp)
             && is_valid(header.max_timestamp)

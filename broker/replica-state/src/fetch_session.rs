@@ -135,7 +135,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         let mut candidates: Vec<u32> = std::mem::take(&mut self.left_out).into();
         candidates.extend(moved);
         candidates.extend(self.hot.drain(..));
-        // A request may have named one partition many times.
+        // Release excess capacity, left by a request that named one partition many times.
         self.hot.shrink_to(4 * self.peak_len);
         candidates.retain(|index| {
             let entry = self.entries.get_mut(index).filter(|it| !it.is_suspended);

@@ -26,12 +26,13 @@ struct Slot<S> {
     /// session.
     follower: bool,
     last_used_ms: i64,
-    /// Its share of the partitions of all clients.
+    /// The number of partitions that this session counts toward the limit for all client sessions.
     partitions: usize,
 }
 
 impl<S: Clone> SessionCache<S> {
-    /// `seed` is random: the ids of an earlier run must not be valid by accident.
+    /// Creates an empty cache. `seed` must be random, so that session ids from before a restart are
+    /// not valid by accident.
     pub fn new(slots_max: usize, partitions_max: usize, seed: i32) -> Self {
         Self {
             slots_max,

@@ -39,7 +39,7 @@ pub struct Leader {
 /// The state of a follower, as reported by its fetches.
 #[derive(Clone, Debug)]
 struct Follower {
-    /// From the metadata. Only an online replica may join the ISR.
+    /// The replica's state in the cluster metadata. Only an online replica may join the ISR.
     state: ReplicaState,
     log_end_offset: i64,
     log_start_offset: i64,
@@ -56,23 +56,23 @@ struct Follower {
 
 const UNKNOWN_OFFSET: i64 = -1;
 
-/// The number of followers that must stop fetching before the leader hands over. A single one may
-/// have lost its own network, but with several the fault is most likely the leader's.
+/// The number of followers that must stop fetching before the leader resigns. A single one may have
+/// lost its own network, but with several the fault is most likely the leader's.
 const SILENT_FOLLOWERS_MIN: usize = 2;
 
 /// A broker's view of the other brokers at one moment, shared by all partitions.
 pub struct Peers<'a> {
     pub now_ms: i64,
-    /// `replica.lag.time.max.ms`
+    /// `replica.lag.time.max.ms`: how long a follower may lag before it leaves the ISR.
     pub lag_max_ms: i64,
-    /// How long a broker can go without fetching before it would be fenced if it were dead. One
-    /// that is silent for longer and still active is therefore alive.
+    /// The time after its last fetch by which a dead broker would be fenced. A broker that has not
+    /// fetched for longer but is still unfenced is therefore alive.
     pub silence_max_ms: i64,
     /// The broker session timeout. A follower that fetched within this time counts as connected. It
     /// is at least one long poll shorter than `silence_max_ms`, so that followers that were cut off
     /// together never look like one silent and one connected follower.
     pub session_ms: i64,
-    /// Whether the metadata stores proofs of unclean elections.
+    /// Whether the cluster metadata keeps a record of past unclean leader elections.
     pub stores_proofs: bool,
     /// Whether a broker is active and registered with the given broker epoch (-1 matches any).
     pub is_active: &'a dyn Fn(BrokerId, i64) -> bool,
@@ -147,7 +147,7 @@ impl Leader {
                 log_end_offset_at_fetch: UNKNOWN_OFFSET,
             });
             follower.state = partition.replica_state(*id);
-            // An offline replica may return with another log.
+            // Forget an offline replica's offsets, because it may return with a different log.
             if follower.state == ReplicaState::Offline {
                 (follower.log_end_offset, follower.compacted_offset) = (UNKNOWN_OFFSET, 0);
             }
@@ -272,8 +272,9 @@ impl Leader {
                 }
             }
         }
-        // Every ISR change ends the recovery. Without stored proofs, the flag is how followers learn
-        // of the unclean election, so it stays until one of them joins.
+        // Propose even an unchanged ISR to clear the `recovering` flag. If the metadata keeps no
+        // record of unclean elections, followers learn of one only from that flag, so wait until
+        // one of them joins.
         let has_recovered = self.recovering
             && (peers.stores_proofs || self.followers.is_empty())
             && !mutants::active(Mutant::KeepAcceptedLoss);

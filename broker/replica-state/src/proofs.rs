@@ -12,7 +12,7 @@ use mutants::Mutant;
 pub struct UnassignedLog {
     pub topic_id: Uuid,
     pub partition: i32,
-    /// The leader epoch of its last record.
+    /// The leader epoch of the log's last record.
     pub last_epoch: Option<i32>,
     /// Whether the log may be the last copy of committed records, because a leader lacked them.
     pub is_held: bool,
@@ -83,7 +83,8 @@ impl Proofs {
         let key = (log.topic_id, log.partition);
         let topic = image.topic_by_id(&log.topic_id);
         let partition = topic.and_then(|topic| image.partition(&topic.name, log.partition));
-        // From `janus.version` 4 on, the partition holds proofs too. They are of the last removal.
+        // Prefer the epoch of this replica's last removal that the partition's metadata stores,
+        // from `janus.version` 4 on.
         let removal_epoch =
             partition.and_then(|it| it.removal_epoch(me)).or(self.reassigned.get(&key).copied());
         let unclean_epoch =

@@ -109,7 +109,8 @@ pub struct Replica<P, R> {
 }
 
 impl<P, R> Replica<P, R> {
-    /// `damage`: the first unreadable record that was found when the log was opened.
+    /// Creates a replica without a role. `damage` is the offset of the first unreadable record that
+    /// was found when the log was opened.
     pub fn new(high_watermark: i64, min_isr: usize, damage: Option<i64>) -> Self {
         Self {
             role: Role::Unassigned,
@@ -258,7 +259,7 @@ impl<P, R> Replica<P, R> {
     /// Checks that this replica may append as the leader, and returns the leader epoch.
     pub fn may_append(&self, acks_all: bool) -> Result<i32, Rejection> {
         let Role::Leader(leader) = &self.role else { return Err(Rejection::NotLeader) };
-        // The next leader would lack any record that a resigning leader still accepted.
+        // Reject appends while resigning, because the next leader would lack those records.
         if leader.is_resigning() {
             return Err(Rejection::NotLeader);
         }
@@ -446,8 +447,8 @@ impl<P, R> Replica<P, R> {
 
     /// Records that the leader cannot read the record at `offset`.
     pub fn mark_unreadable(&mut self, offset: i64) -> Result<Damage, Rejection> {
-        // A replica that has become a follower may have truncated its log since the read was
-        // planned.
+        // Ignore the failed read on a replica that has become a follower: it may have truncated its
+        // log since the read was planned.
         let Role::Leader(leader) = &self.role else { return Err(Rejection::NotLeader) };
         let is_news = self.damage.is_none_or(|known| offset < known);
         if is_news {
@@ -456,7 +457,7 @@ impl<P, R> Replica<P, R> {
         Ok(Damage { is_news, has_successor: leader.has_successor() })
     }
 
-    /// Makes a leader resign as soon as another replica is in sync, or withdraws that.
+    /// Sets whether this leader should resign as soon as another replica is in sync.
     pub fn set_hands_over(&mut self, hands_over: bool) {
         self.hands_over = hands_over && matches!(self.role, Role::Leader(_));
     }
@@ -485,7 +486,7 @@ impl<P, R> Replica<P, R> {
         let resignation = match self.damage {
             Some(_) => leader.resignation(),
             None if self.hands_over => leader.resignation(),
-            // Handing over would lose records that were acknowledged before any follower had them.
+            // Keep the leadership while acks=1 records are unreplicated, or they would be lost.
             None if self.leader_only_ack_offset > self.high_watermark => None,
             None => leader.handover(self.min_isr, peers),
         };

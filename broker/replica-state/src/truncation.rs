@@ -57,7 +57,8 @@ impl TruncationGuard {
         self.unclean_epoch > log.last_epoch
     }
 
-    /// The leader reported a divergence, and the logs match up to `offset`.
+    /// The offset at which the follower must halt, if any, when the leader reports that their logs
+    /// diverge at `offset`.
     pub fn diverged(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
         let may_be_committed = offset < log.high_watermark
             || log.hold.is_some_and(|hold| offset <= hold)
@@ -65,8 +66,8 @@ impl TruncationGuard {
         halt_at(log, offset).filter(|_| may_be_committed)
     }
 
-    /// The leader rejected the fetch offset, and the follower is to start again at
-    /// `leader_start_offset`.
+    /// The offset at which the follower must halt, if any, when its fetch offset is out of range
+    /// and it would restart at `leader_start_offset`.
     pub fn out_of_range(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
         // If the log is not behind, the leader does not know its last epoch: the leader was elected
         // from outdated metadata.
@@ -75,8 +76,8 @@ impl TruncationGuard {
         halt_at(log, log.start_offset).filter(|_| !has_expired)
     }
 
-    /// The leader accepted the fetch offset. That does not verify the records below the leader's
-    /// log start offset.
+    /// The offset at which the follower must halt, if any, although the leader accepted its fetch
+    /// offset. Acceptance does not verify the records below the leader's log start offset.
     pub fn accepted(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
         let held = log.hold?.max(log.start_offset);
         halt_at(log, held)

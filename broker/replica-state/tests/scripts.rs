@@ -39,7 +39,7 @@ use test_each_file::test_each_path;
 test_each_path! { in "broker/replica-state/tests/scripts" => run }
 
 fn run(path: &Path) {
-    // The macro embeds an absolute path, which is wrong if another clone built this test.
+    // Use a relative path: the macro's absolute one is wrong if another checkout built this test.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut ScriptRunner::new(), path).expect("goldenscript failed")
 }

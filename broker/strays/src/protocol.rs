@@ -14,7 +14,8 @@ use crate::report::{Report, StrayId};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StraysRequest {
     List,
-    /// Like `List`, but only counts the strays.
+    /// Requests the same report as `List`, with only a count of the strays (logs kept but not
+    /// served).
     Status,
     Delete(StrayId),
     /// Makes a halted follower save the records that its leader lacks as a stray (a log that is
@@ -23,7 +24,8 @@ pub enum StraysRequest {
         topic_id: Uuid,
         partition: i32,
     },
-    /// Makes a stray the log of its partition in a topic that is about to be created.
+    /// Assigns a stray (a log that is kept but not served) to a topic that is about to be created,
+    /// as the log of its partition.
     Adopt {
         stray: StrayId,
         topic: String,
@@ -35,8 +37,8 @@ pub enum StraysRequest {
         topic_id: Uuid,
         replicas: Vec<Vec<i32>>,
     },
-    /// Makes the broker the leader of an existing partition, with the records of the given stray
-    /// or, if none is given, of its halted follower.
+    /// Makes the broker the leader of an existing partition, with the records of the given stray (a
+    /// log that was set aside) or, if none is given, of its follower that stopped replicating.
     Replace {
         topic_id: Uuid,
         partition: i32,
@@ -47,7 +49,7 @@ pub enum StraysRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StraysResponse {
     pub error: Option<String>,
-    /// Filled only for `List` and `Status`.
+    /// The broker's report, filled only in responses to `List` and `Status`.
     pub report: Report,
 }
 
@@ -82,6 +84,6 @@ macro_rules! json_message {
     };
 }
 
-// The largest request carries the assignment of one topic.
+// Limit requests to 1 MiB: the largest carries the replica assignment of one topic.
 json_message!(StraysRequest, 1 << 20);
 json_message!(StraysResponse, 256 << 20);

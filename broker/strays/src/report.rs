@@ -12,7 +12,8 @@ pub struct Report {
     #[serde(default)]
     pub broker_id: Option<i32>,
     pub stray_count: usize,
-    /// Only in the response to [`crate::StraysRequest::List`].
+    /// The logs that the broker keeps but does not serve. Filled only in the response to
+    /// [`crate::StraysRequest::List`].
     pub strays: Vec<Stray>,
     pub halted: Vec<Halted>,
     pub offline: Vec<Offline>,
@@ -26,24 +27,25 @@ pub struct Report {
     /// response to [`crate::StraysRequest::Status`], and not from release 0.2.0.
     #[serde(default)]
     pub is_stopping: Option<bool>,
-    /// The partitions that the broker leads with a read-only replica. Only in the same response.
+    /// The partitions that the broker leads with a read-only replica. Filled only in the response
+    /// to [`crate::StraysRequest::Status`].
     #[serde(default)]
     pub read_only: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stray {
-    /// The name of its directory.
+    /// The name of the log's directory.
     pub name: String,
     pub log_dir: String,
     pub topic: String,
     pub partition: i32,
-    /// `None` if its `partition.metadata` is missing or corrupt.
+    /// The log's topic id; `None` if its `partition.metadata` is missing or corrupt.
     pub topic_id: Option<Uuid>,
     pub reason: Reason,
     pub start_offset: i64,
     pub end_offset: i64,
-    /// The leader epoch of its last record.
+    /// The leader epoch of the log's last record.
     pub last_epoch: Option<i32>,
     /// A lower bound of the high watermark that the log had.
     pub high_watermark: i64,
@@ -61,7 +63,8 @@ impl Stray {
     }
 }
 
-/// Identifies a stray on its broker. The broker only looks the id up, and never uses it as a path.
+/// Identifies a stray (a log that is kept but not served) on its broker. The broker only looks the
+/// id up, and never uses it as a path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StrayId {
     pub topic_id: Option<Uuid>,
@@ -70,7 +73,7 @@ pub struct StrayId {
     pub log_dir: String,
 }
 
-/// Why records became a stray.
+/// Why records were set aside as a stray, a log that is kept but not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Reason {
@@ -87,8 +90,8 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether the stray becomes the replica's log again when its partition is assigned to the
-    /// broker.
+    /// Whether a log that was set aside for this reason is served again once its partition is
+    /// assigned to the broker.
     pub fn returns(self) -> bool {
         matches!(self, Self::Unassigned | Self::Unknown)
     }
@@ -131,7 +134,7 @@ pub struct Offline {
 /// An operator's filter for strays or replicas. The default matches all of them.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// A topic, or the directory of one stray.
+    /// The topic name, or the directory name of one log, to match.
     pub name: Option<String>,
     pub topic_id: Option<Uuid>,
     pub partition: Option<i32>,

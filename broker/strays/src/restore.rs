@@ -26,20 +26,20 @@ pub struct RestoreOptions {
     pub rename: Option<String>,
     /// Replace the logs of partitions that exist.
     pub replace: bool,
-    /// Create partitions that have no stray as empty partitions.
+    /// Create a partition empty if there is no log to restore it from.
     pub allow_missing: bool,
     /// A random id, for a topic that cannot have its original one.
     pub new_topic_id: Uuid,
 }
 
-/// A copy of a partition's records.
+/// A log on one broker from which a partition's records can be restored.
 #[derive(Clone, Debug)]
 pub struct Source {
     pub broker: i32,
     pub partition: i32,
     pub start_offset: i64,
     pub end_offset: i64,
-    /// The stray, or `None` if the source is a halted replica.
+    /// The log that was set aside, or `None` if the source is a follower that stopped replicating.
     pub stray: Option<Stray>,
     topic: String,
     topic_id: Option<Uuid>,
@@ -57,9 +57,9 @@ pub struct Plan {
     pub topic: String,
     pub topic_id: Uuid,
     pub is_new_topic: bool,
-    /// The best copy of each partition that is created.
+    /// The best log to restore from, for each partition that is created.
     pub created: Vec<Source>,
-    /// The best copy of each partition whose log is replaced.
+    /// The best log to restore from, for each partition whose current log is replaced.
     pub replaced: Vec<Source>,
     requests: Vec<(i32, StraysRequest)>,
 }
@@ -87,7 +87,8 @@ pub enum PlanError {
     InvalidPartition(i32),
 }
 
-/// `reports` are the responses to [`StraysRequest::List`] by broker id.
+/// Plans the requests that restore the selected records. `reports` are the responses to
+/// [`StraysRequest::List`] by broker id.
 pub fn plan_restore(
     reports: &BTreeMap<i32, Report>,
     selection: &Selection,
@@ -157,7 +158,7 @@ impl Plan {
         &self.requests
     }
 
-    /// Returns the replicas of a new partition. `copies` begins with the best.
+    /// Plans a new partition from its surviving logs, given best first, and returns its replicas.
     fn create(&mut self, copies: &[Source]) -> Vec<i32> {
         let (mut replicas, mut seen) = (Vec::new(), BTreeSet::new());
         for copy in copies.iter().filter(|it| seen.insert(it.broker)) {
@@ -176,8 +177,8 @@ impl Plan {
     }
 }
 
-/// Collects the copies of records that match the selection. Halted replicas take precedence: they
-/// are the current incident, and strays may be from earlier ones.
+/// Collects the logs to restore from that match the selection. Followers that stopped replicating
+/// take precedence: they are the current incident, and logs set aside may be from earlier ones.
 fn select(
     reports: &BTreeMap<i32, Report>,
     selection: &Selection,

@@ -24,9 +24,9 @@ pub struct Listed {
 #[derive(Clone, Debug)]
 pub struct Filter {
     states: Vec<State>,
-    /// An empty set matches all producers.
+    /// The producer ids to list. An empty set matches all producers.
     producer_ids: Arc<BTreeSet<i64>>,
-    /// A negative value matches all durations.
+    /// List only transactions that have run for longer than this. A negative value matches all.
     longer_than_ms: i64,
 }
 

@@ -1,4 +1,4 @@
-//! What the broker and a shard pass to each other.
+//! The messages between the broker and a shard of the transaction coordinator.
 
 use coordinator_state::Marker;
 use kafka::ErrorCode;

@@ -12,7 +12,7 @@ pub(crate) enum Timer {
     Request(ReplyToken, Name),
     /// The ongoing transaction of this id times out.
     Transaction(Name),
-    /// Idle ids are removed.
+    /// The periodic removal of idle transactional ids.
     Expiration,
 }
 
@@ -23,7 +23,7 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    /// Replaces an earlier deadline of the same timer.
+    /// Sets a timer's deadline, replacing any previous one.
     pub(crate) fn set(&mut self, timer: Timer, deadline_ms: i64) {
         self.cancel(&timer);
         self.deadlines.insert(timer.clone(), deadline_ms);

@@ -40,7 +40,7 @@ fn run_script(path: &Path) {
     let mut runner = Runner::default();
     runner.cluster.features.insert("transaction.version".into(), 2);
     runner.reload().unwrap();
-    // The macro embeds an absolute path, which is wrong if another clone built this test.
+    // Use a relative path: the macro's absolute one is wrong if another checkout built this test.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut runner, path).unwrap();
 }

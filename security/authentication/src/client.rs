@@ -35,7 +35,7 @@ impl Login {
         Self::new(mechanism, properties, &jaas::options(mechanism, properties, &[])?)
     }
 
-    /// `options` are those of the JAAS entry.
+    /// Creates a login from the client's properties and the `options` of its JAAS entry.
     pub fn new(
         mechanism: Mechanism,
         properties: &Properties,

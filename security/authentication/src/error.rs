@@ -1,6 +1,6 @@
-//! Errors of configuration and of exchanges. None contains a secret.
+//! Errors in a SASL configuration or exchange. Their messages never contain a secret.
 
-/// A property that cannot be used.
+/// An invalid SASL configuration property.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {reason}; {suggestion}")]
 pub struct ConfigError {
@@ -30,7 +30,7 @@ pub enum Error {
     ServerSignature,
     #[error("invalid token: {0}")]
     InvalidToken(&'static str),
-    /// The key set may be out of date.
+    /// The token's signing key is not in the cached JWKS, which may be out of date.
     #[error("invalid token: its signing key is not in the JWKS")]
     UnknownKey,
     #[error("cannot obtain a token from sasl.oauthbearer.token.endpoint.url: {0}")]

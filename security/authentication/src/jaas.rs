@@ -81,7 +81,7 @@ pub fn options(
         return entry.check_class().map(|()| entry.options);
     }
     section.iter().try_for_each(Entry::check_class)?;
-    // Reversed, so that the first entry wins.
+    // Iterate in reverse, so that the first entry's options overwrite those of later ones.
     let entries = section.iter().rev().filter(|entry| entry.is_for(mechanism));
     Ok(entries.flat_map(|entry| entry.options.clone()).collect())
 }
@@ -156,7 +156,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The escapes of Java's `StreamTokenizer`.
+    /// Parses an escape sequence as Java's `StreamTokenizer` does.
     fn escape(&mut self) -> Option<char> {
         Some(match self.next_if(|_| true)? {
             'a' => '\x07',
@@ -189,7 +189,7 @@ impl Parser<'_> {
         Some(next)
     }
 
-    /// Skips white space and comments first.
+    /// Skips white space and comments, and returns whether the input has ended.
     fn at_end(&mut self) -> bool {
         loop {
             self.rest = self.rest.trim_start();

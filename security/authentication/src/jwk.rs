@@ -15,13 +15,13 @@ pub(crate) struct Key {
 
 enum Material {
     Common(DecodingKey),
-    /// `jsonwebtoken` lacks ES512.
+    /// A key for ES512, which the `jsonwebtoken` crate does not support.
     P521(UnparsedPublicKey<Vec<u8>>),
 }
 
 impl Key {
-    /// Skips keys that are not for signatures, and symmetric ones: anyone who can read the key set
-    /// could sign with them.
+    /// Parses a JSON Web Key. Returns `None` for keys that are not for signatures, and for
+    /// symmetric ones: anyone who can read the key set could sign with them.
     pub(crate) fn new(json: &Value) -> Option<Self> {
         let operations = json["key_ops"].as_array();
         if json["use"] == "enc"
@@ -57,7 +57,8 @@ impl Key {
         Some(Self { id: json["kid"].clone(), algorithm: json["alg"].clone(), material })
     }
 
-    /// Checks only the signature, because the library would check the claims against the system clock.
+    /// Whether this key signed the token. The claims are not checked here, because `jsonwebtoken`
+    /// would check them against the system clock.
     pub(crate) fn has_signed(&self, token: &str, algorithm: &Value) -> bool {
         match &self.material {
             _ if !self.algorithm.is_null() && self.algorithm != *algorithm => false,
@@ -78,14 +79,14 @@ impl Key {
     }
 }
 
-/// An unsigned integer with just enough leading zeros to fill `width` bytes. Providers that are
-/// written in Java often add or omit one.
+/// Decodes an unsigned integer, with just enough leading zeros to fill `width` bytes. OAuth
+/// providers that are written in Java often add or omit a leading zero.
 fn integer(value: &Value, width: usize) -> Option<Vec<u8>> {
     let digits = Vec::from_iter(decode(value.as_str()?)?.into_iter().skip_while(|it| *it == 0));
     Some([vec![0; width.saturating_sub(digits.len())], digits].concat())
 }
 
-/// Accepts both alphabets of Base64, with or without padding.
+/// Decodes standard or URL-safe Base64, with or without padding.
 fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64_URL_SAFE_NO_PAD
         .decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_"))

@@ -51,7 +51,8 @@ impl MappingRules {
             let Rule::Replace { pattern, replacement, case } = rule else {
                 return Some(name.into());
             };
-            // A match that exceeds the step limit must not fall through to a later rule.
+            // Reject the client if the regex exceeds its backtracking limit, rather than trying a
+            // later rule.
             let Some(captures) = pattern.captures(name).ok()? else { continue };
             let (mut user, mut rest) = (String::new(), replacement.chars());
             while let Some(character) = rest.next() {
@@ -92,7 +93,8 @@ impl Rule {
     }
 }
 
-/// As in Java, a reference takes as many digits as still name a group.
+/// Parses the number after `$` in a replacement, and also returns the remaining text. As in Java,
+/// it takes the longest number that names a capture group.
 fn group_number(text: &str, groups: usize) -> Option<(usize, &str)> {
     let digits = text.bytes().take(4).take_while(u8::is_ascii_digit).count();
     (1..=digits).rev().find_map(|length| {

@@ -12,14 +12,14 @@ pub const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const ALLOW_UNSIGNED: &str = "janus.sasl.oauthbearer.allow.unsigned";
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 
-/// A document without a public signature key.
+/// The error for a JWKS document that contains no public signing key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it is not a JSON Web Key Set with a public signature key")]
 pub struct InvalidKeySet;
 
-/// What a listener requires of tokens.
+/// Validates OAuth tokens against the settings of one listener.
 pub struct Validator {
-    /// `None`: tokens are unsigned.
+    /// The provider's public signing keys; `None` if the listener expects unsigned tokens.
     keys: Option<RwLock<Vec<Key>>>,
     audiences: Vec<String>,
     issuer: Option<String>,
@@ -85,7 +85,7 @@ impl Validator {
             .is_some_and(|keys| keys.read().unwrap_or_else(PoisonError::into_inner).is_empty())
     }
 
-    /// Returns the subject and the expiry time.
+    /// Validates a token, and returns its subject and expiry time.
     pub(crate) fn validate(&self, token: &str, now_ms: i64) -> Result<(String, i64), Error> {
         let claims = self.verify_signature(token)?;
         let require =

@@ -10,9 +10,10 @@ use security::{ScramCredential, ScramMechanism};
 
 use crate::Error;
 
-/// Kafka's range. It keeps a server from weakening the proof or stalling the client.
+/// The accepted iteration counts, as in Kafka. The bounds keep a server from weakening the client's
+/// proof or stalling the client.
 const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
-/// The server keeps the first message until the exchange ends.
+/// The size limit of the client's first message, which the server keeps until the exchange ends.
 const FIRST_MESSAGE_BYTES_MAX: usize = 4096;
 
 pub fn salted_password(
@@ -41,7 +42,7 @@ pub(crate) fn random_nonce() -> String {
     random_salt().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A server that has sent its challenge.
+/// The server's state in a SCRAM exchange, after it has sent its challenge.
 pub(crate) struct Challenge {
     mechanism: ScramMechanism,
     pub(crate) user: String,
@@ -92,7 +93,7 @@ impl Challenge {
         let (signed, proof) = message.rsplit_once(",p=").ok_or(Error::Malformed)?;
         let mut fields = signed.split(',');
         let (header, nonce) = (field(&mut fields, "c=")?, field(&mut fields, "r=")?);
-        // librdkafka before 2.6.1 repeats its own nonce in front.
+        // Also accept a nonce with the client nonce prepended, as librdkafka before 2.6.1 sends it.
         let is_fresh = nonce
             .strip_suffix(&self.nonce)
             .is_some_and(|extra| extra.is_empty() || extra == self.client_nonce);
@@ -110,7 +111,7 @@ impl Challenge {
     }
 }
 
-/// A client that waits for the challenge.
+/// The client's state in a SCRAM exchange, while it waits for the server's challenge.
 pub(crate) struct Prover {
     mechanism: ScramMechanism,
     password: String,
@@ -119,7 +120,7 @@ pub(crate) struct Prover {
 }
 
 impl Prover {
-    /// Also returns the first message.
+    /// Starts a SCRAM exchange, and returns the client's state and first message.
     pub(crate) fn new(
         mechanism: ScramMechanism,
         user: &str,

@@ -24,7 +24,7 @@ pub enum Verifier {
 }
 
 impl Verifier {
-    /// `options` are those of the JAAS entry.
+    /// Creates a verifier from the listener's properties and the `options` of its JAAS entry.
     pub fn new(
         mechanism: Mechanism,
         properties: &Properties,
@@ -73,7 +73,7 @@ enum State {
     Ended,
 }
 
-/// The result of a valid message.
+/// What the server does next after a valid SASL message from the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// Send this and wait for the next message.

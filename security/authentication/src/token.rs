@@ -48,7 +48,8 @@ impl Tokens {
         Ok(Self { source, subject_claim: claim.unwrap_or("sub").into(), cached: Mutex::default() })
     }
 
-    /// Replaces a token after half of its lifetime, and keeps using it while the provider is unavailable.
+    /// Returns the cached token, and refreshes it after half of its lifetime. Keeps using the old
+    /// one while the provider is unavailable.
     pub(crate) fn get(&self, now_ms: i64, fetch: Fetch) -> Result<Token, Error> {
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         let token = match cached.take().filter(|(token, _)| now_ms < token.expires_ms) {
@@ -138,7 +139,7 @@ impl Source {
                 ("unsecuredLoginNumberClaim", name) => {
                     claims[name] = value.parse::<f64>().map_err(|_| not_a_number())?.into()
                 }
-                // The first character is the separator.
+                // The value is a list whose first character is its separator, as in `,a,b`.
                 ("unsecuredLoginListClaim", name) => {
                     claims[name] = value.split(|it| value.starts_with(it)).skip(1).collect()
                 }

@@ -34,7 +34,7 @@ struct Rejection {
 #[derive(Debug)]
 pub(crate) struct Trust {
     pinned: Vec<CertificateDer<'static>>,
-    /// Those that may issue others.
+    /// The trusted certificates that may act as certificate authorities.
     roots: RootCertStore,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -57,7 +57,8 @@ impl Trust {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        // A client whose name cannot be read must not become the anonymous principal.
+        // Reject a certificate that cannot be parsed, or its client would become the anonymous
+        // principal.
         let parsed = Certificate::parse(leaf).ok_or(CertificateError::BadEncoding)?;
         let reject = |reason: String| {
             let rejection =
@@ -96,7 +97,8 @@ fn may_issue(der: &[u8]) -> bool {
     Certificate::parse(der).is_some_and(|it| (it.is_ca || it.is_v1) && it.signs_certificates)
 }
 
-/// webpki applies this to every certificate of a chain. Of a client's chain, only the leaf counts.
+/// Checks the extended key usage. webpki calls this for every certificate of a chain, but in a
+/// client's chain only the leaf's usage matters.
 impl ExtendedKeyUsageValidator for Side {
     fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), Error> {
         let present =

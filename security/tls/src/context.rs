@@ -18,7 +18,7 @@ use crate::{Certificate, Error, Properties, property};
 /// The content of the stores as PEM, for libraries that have their own TLS.
 #[derive(Clone)]
 pub struct Pem {
-    /// `None`: the system's certificate authorities are trusted.
+    /// The trusted certificates; `None` to trust the system's certificate authorities.
     pub trusted: Option<String>,
     /// The certificate chain and the unencrypted private key.
     pub identity: Option<(String, String)>,
@@ -91,7 +91,8 @@ impl Context {
         Ok(Self { inputs, config, pem, chain, trusted })
     }
 
-    /// Fails if peers would reject the own certificate because of its validity period.
+    /// Fails if the key store's certificate has expired or is not valid yet, so peers would reject
+    /// it.
     pub(crate) fn check_validity(&self) -> Result<(), Error> {
         match self.chain.first().zip(self.inputs.key_store.as_ref()) {
             Some((leaf, source)) if !leaf.is_valid_at(UnixTime::now().as_secs()) => {
@@ -110,7 +111,8 @@ impl Context {
         self.check_names(previous, |old, new| old.hosts.iter().find(|it| !new.hosts.contains(it)))
     }
 
-    /// The same for a server certificate whose only host name was its common name.
+    /// Fails if the previous certificate named its host only in the common name, and this one lacks
+    /// that host name.
     pub(crate) fn check_common_name(&self, previous: &Self) -> Result<(), Error> {
         self.check_names(previous, |old, new| {
             let mut names = new.hosts.iter().chain(&new.fallback_host);
@@ -157,7 +159,8 @@ fn parse(source: &Source, certificates: &Certificates) -> Result<Vec<Certificate
     })
 }
 
-/// Compares the keys itself, because rustls cannot parse the X.509 v1 certificates that Java clients accept.
+/// Pairs the private key with its certificate chain. Checks here that they match, because rustls
+/// cannot parse the X.509 v1 certificates that Java clients accept.
 fn certified_key(
     source: &Source,
     identity: Identity,
@@ -220,7 +223,8 @@ fn server(
             verifier.require_client_certificate = mode != "requested";
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
-        // The system's authorities would admit anyone who has a public certificate.
+        // Require a trust store: the system's CAs would admit any client with a publicly issued
+        // certificate.
         (_, None) => {
             return Err(Error::new(
                 "ssl.truststore.location",
@@ -230,7 +234,7 @@ fn server(
         }
     };
     let mut config = builder.with_cert_resolver(Arc::new(key));
-    // A resumed session would skip the check for an expired client certificate.
+    // Disable session resumption, which would skip the check for an expired client certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Config::Server(Arc::new(config)))

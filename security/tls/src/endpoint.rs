@@ -36,22 +36,23 @@ impl Stores {
         self.reconfigure(&self.context().inputs.properties)
     }
 
-    /// [`Stores::reload`] that does not replace stores that pass the trial with ones that fail it.
+    /// Like [`Stores::reload`], but keeps the current stores if they pass a test handshake
+    /// ([`Trial`]) that the new ones fail.
     pub fn reload_after(&self, trial: Trial) -> Result<bool, Error> {
         self.replace(&self.context().inputs.properties, Some(trial))
     }
 
-    /// Fails if a server with the same stores would reject this one.
+    /// Runs a test handshake, which fails if a peer with the same stores would reject this server.
     pub fn check(&self, trial: Trial) -> Result<(), Error> {
         trial.run(&self.context())
     }
 
-    /// Fails if these stores fail a trial that the previous ones pass.
+    /// Fails if these stores fail a test handshake ([`Trial`]) that the previous ones pass.
     pub fn check_replacement(&self, previous: &Self, trial: Trial) -> Result<(), Error> {
         trial.compare(&previous.context(), &self.context())
     }
 
-    /// [`Stores::reload`] with other properties.
+    /// Like [`Stores::reload`], but with new `ssl.*` properties.
     pub fn reconfigure(&self, properties: &Properties) -> Result<bool, Error> {
         self.replace(properties, None)
     }
@@ -73,12 +74,12 @@ impl Stores {
         Ok(true)
     }
 
-    /// Fails if the own certificate lacks a host name of the one that it is to replace.
+    /// Fails if the key store's certificate lacks a host name that the previous certificate had.
     pub fn check_hosts(&self, previous: &Self) -> Result<(), Error> {
         self.context().check_hosts(&previous.context())
     }
 
-    /// Resolves at the first change after this call.
+    /// Returns a future that completes when the key store or trust store next changes.
     pub fn changed(&self) -> impl Future<Output = ()> + use<> {
         let (sender, mut changes) = (self.current.clone(), self.current.subscribe());
         async move {
@@ -87,7 +88,7 @@ impl Stores {
         }
     }
 
-    /// The own certificate chain, leaf first.
+    /// The key store's certificate chain, leaf first.
     pub fn chain(&self) -> Vec<Certificate> {
         self.context().chain.clone()
     }
@@ -97,7 +98,8 @@ impl Stores {
         self.context().trusted.clone()
     }
 
-    /// Why some peers will reject the own certificate.
+    /// Why peers may reject the key store's certificate: it is outside its validity period, or is
+    /// X.509 v1.
     pub fn warning(&self) -> Option<Error> {
         let context = self.context();
         let v1 = context.chain.first().filter(|leaf| leaf.is_v1).map(|leaf| {
@@ -121,7 +123,7 @@ impl fmt::Debug for Stores {
     }
 }
 
-/// The server end.
+/// Accepts TLS connections as a server.
 #[derive(Clone, Debug)]
 pub struct Acceptor(Stores);
 
@@ -147,7 +149,7 @@ impl Acceptor {
 
     /// Performs the handshake. The caller limits its duration. A rejected peer yields `InvalidData`.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
-        // A silent connection needs no TLS state.
+        // Wait for the first byte, so that no TLS state is allocated for a peer that sends nothing.
         let is_tls = Self::is_requested(&socket).await?;
         let Config::Server(config) = &self.0.context().config else {
             unreachable!("opened for a server")
@@ -162,7 +164,7 @@ impl Acceptor {
     }
 }
 
-/// The client end.
+/// Opens TLS connections as a client.
 #[derive(Clone, Debug)]
 pub struct Connector(Stores);
 

@@ -1,6 +1,6 @@
 //! Errors in a TLS configuration.
 
-/// A property that cannot be used. It never contains a secret.
+/// An invalid TLS configuration property. The message never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {reason}; {suggestion}")]
 pub struct Error {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, Timeout, timeout, timeout_at};
 
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The slots of one listener.
+/// Tracks and limits the unauthenticated connections of one listener.
 pub struct Handshakes {
     capacity: usize,
     timeout: Duration,
@@ -39,7 +39,8 @@ impl Shared {
     }
 }
 
-/// A slot, released on drop. Resolves when the connection must be closed.
+/// The slot of one unauthenticated connection, released on drop. As a future, it completes when the
+/// connection must be closed.
 pub struct Handshake {
     id: u64,
     end: Pin<Box<Timeout<oneshot::Receiver<()>>>>,
@@ -51,7 +52,8 @@ impl Handshakes {
         Self { capacity, timeout, grace_period: GRACE_PERIOD, next_id: 0, shared: Arc::default() }
     }
 
-    /// A listener gets past `capacity` silent connections per grace period.
+    /// Sets how long a new connection is safe from eviction. A listener can thus evict at most
+    /// `capacity` stalled connections per grace period.
     pub fn with_grace_period(self, grace_period: Duration) -> Self {
         Self { grace_period, ..self }
     }

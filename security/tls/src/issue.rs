@@ -48,7 +48,7 @@ fn parameters(name: &str, hosts: &[&str], days: u32) -> Result<CertificateParams
     let mut parameters = CertificateParams::new(hosts)?;
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
-    // Backdated for hosts whose clock is behind.
+    // Backdate the certificate by a day, for hosts whose clock is behind.
     parameters.not_before = (SystemTime::now() - DAY).into();
     parameters.not_after = (SystemTime::now() + DAY * days).into();
     Ok(parameters)

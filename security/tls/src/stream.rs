@@ -31,7 +31,8 @@ impl From<TcpStream> for Stream {
 }
 
 impl Stream {
-    /// The most ciphertext that waits for a flush. It takes one system call, and fits in the CPU's cache.
+    /// The limit on buffered outgoing ciphertext. This much takes one system call to write, and
+    /// fits in the CPU's cache.
     pub const BUFFERED_BYTES_MAX: usize = 256 << 10;
 
     pub(crate) fn encrypted(mut stream: TlsStream<ReadAhead>) -> Self {
@@ -98,7 +99,8 @@ impl Stream {
     }
 }
 
-/// Copies all available records. The end of the stream is left for the next call, so that they are not lost.
+/// Decrypts the available TLS records into `buffer`. Leaves the end of the stream for the next call
+/// to report, so that the data before it is not lost.
 fn decrypt_into(
     stream: &mut TlsStream<ReadAhead>,
     context: &mut Context<'_>,
@@ -120,8 +122,8 @@ fn decrypt_into(
     Ok(buffer.len() - before)
 }
 
-/// `try_read_buf`, unlike `read_buf`, leaves the socket readable after a short read, so that data which
-/// arrives meanwhile is handled in the same turn.
+/// Reads from the socket with `try_read_buf`. Unlike `read_buf`, it leaves the socket marked
+/// readable after a short read, so data that arrives meanwhile is read without another wakeup.
 #[inline]
 fn poll_read_socket(
     socket: &TcpStream,

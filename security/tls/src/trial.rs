@@ -1,5 +1,5 @@
-//! Tries credentials in a handshake with themselves, in memory. Servers connect to each other, so
-//! their peers would reject what fails here, although only on the next connection.
+//! Tests a key store and trust store with an in-memory handshake in which both ends use them. This
+//! finds errors that other servers of the cluster would hit only on their next connection.
 
 use authentication::MappingRules;
 use rustls::pki_types::ServerName;
@@ -12,7 +12,8 @@ use crate::{Error, property};
 /// TLS 1.2 needs two round trips, and TLS 1.3 fewer.
 const ROUND_TRIPS: usize = 3;
 
-/// The roles in which other servers of the cluster see a certificate.
+/// The TLS roles in which a test handshake checks a certificate: those in which other servers of
+/// the cluster see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trial {
     Client,
@@ -31,7 +32,7 @@ impl Trial {
                 ("ssl.keystore.certificate.chain", &chain),
                 ("ssl.truststore.location", ""),
                 ("ssl.truststore.certificates", trusted),
-                // `Context::check_hosts` compares the names.
+                // Disable host name verification, which `Context::check_hosts` covers.
                 ("ssl.endpoint.identification.algorithm", ""),
             ];
             properties.extend(loaded.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -47,8 +48,8 @@ impl Trial {
         })
     }
 
-    /// Fails if `previous` passes and `next` does not. Stores that have never passed may belong to
-    /// a cluster whose servers trust each other, but not themselves.
+    /// Fails if `previous` passes the test handshake and `next` does not. Failing both is allowed:
+    /// a cluster's servers may trust each other's certificates, but not their own.
     pub(crate) fn compare(self, previous: &Context, next: &Context) -> Result<(), Error> {
         let keeps = |check: &dyn Fn(&Context) -> Result<(), Error>| match check(next) {
             Err(error) if check(previous).is_ok() => Err(error),
@@ -58,7 +59,8 @@ impl Trial {
         keeps(&check_principal)?;
         match self {
             Self::ClientAndServer => next.check_common_name(previous),
-            // The servers that this client must trust usually have the same issuer as itself.
+            // Test a changed trust store against this client's own certificate, since the servers
+            // that it must trust usually have the same issuer.
             Self::Client if next.pem.trusted != previous.pem.trusted => {
                 keeps(&|it| Self::ClientAndServer.run(it))
             }

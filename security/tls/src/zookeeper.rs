@@ -10,9 +10,10 @@ pub struct ZooKeeperSecurity {
     pub tls: Option<Connector>,
     /// The user name and password for SASL DIGEST-MD5.
     pub login: Option<(String, String)>,
-    /// `zookeeper.set.acl`
+    /// `zookeeper.set.acl`: whether to protect znodes with ACLs.
     pub set_acl: bool,
-    /// `janus.zookeeper.dedicated.connect`
+    /// `janus.zookeeper.dedicated.connect`: the connect string of an ensemble that only this
+    /// cluster uses, where `set_acl` also protects the root znode.
     pub dedicated_connect: Option<String>,
 }
 

@@ -57,7 +57,7 @@ impl Files {
     }
 }
 
-/// Returns the client's name as the server sees it.
+/// Performs a TLS handshake, and returns the client's name as the server sees it.
 async fn handshake(
     server: &Properties,
     client: &Properties,

@@ -18,14 +18,15 @@ pub(crate) fn own_memory_limit() -> Option<u64> {
             ),
             _ => return None,
         };
-        // A container often sees only its own part of the hierarchy.
+        // Make the path relative to the mount, since a container often sees only its own cgroup
+        // subtree.
         let group = Path::new(&group.pathname).strip_prefix(&mount.root).ok()?;
         lowest_limit(&mount.mount_point, group, files)
     });
     limits.min()
 }
 
-/// The limits of a group's ancestors apply too. A file without a number (`max`) sets none.
+/// The lowest memory limit of a cgroup and its ancestors. A file that contains `max` sets no limit.
 fn lowest_limit(mount_point: &Path, group: &Path, files: &[&str]) -> Option<u64> {
     let paths = group
         .ancestors()

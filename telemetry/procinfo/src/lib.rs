@@ -79,11 +79,11 @@ pub fn own_thread_cpu_s() -> Option<f64> {
 
 /// Open file descriptors of this process.
 pub fn own_open_files() -> Option<usize> {
-    // `Process` holds one itself.
+    // Subtract the descriptor that `Process` itself has open.
     Some(Process::myself().ok()?.fd_count().ok()?.saturating_sub(1))
 }
 
-/// Ticks in which a core worked, or was taken from this machine by its hypervisor.
+/// The clock ticks for which the machine's cores were busy, including hypervisor steal time.
 pub fn machine_busy_ticks() -> Option<u64> {
     Some(busy_ticks(&KernelStats::current().ok()?))
 }
@@ -110,7 +110,7 @@ pub fn memory_limit_bytes() -> Option<u64> {
 
 /// The one-minute load average.
 pub fn load_average() -> Option<f64> {
-    // The kernel reports two decimals; widening an f32 would add more.
+    // Round to the kernel's two decimals, because converting from f32 adds spurious digits.
     Some((f64::from(LoadAverage::current().ok()?.one) * 100.0).round() / 100.0)
 }
 

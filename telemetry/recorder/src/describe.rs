@@ -1,4 +1,4 @@
-//! Events as predicates that follow a server's name: "controller 101" "fenced broker 2".
+//! Formats each event as a phrase to print after a server's name, such as "fenced broker 2".
 
 use std::fmt::{Display, Formatter, Result};
 

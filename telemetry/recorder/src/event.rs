@@ -1,4 +1,5 @@
-//! The events. Their JSON form is an interface: add names and fields, but change none.
+//! The flight recorder's events. Their JSON form is a public interface: add names and fields, but
+//! change none.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub struct LeaderState {
 }
 
 impl LeaderState {
-    /// Whether writes that were blocked in the state `before` may proceed in this one.
+    /// Whether the change of leader or ISR since `before` may let blocked Produce requests proceed.
     pub fn may_unblock(&self, before: &Self, min_isr: usize) -> bool {
         self.leader != before.leader
             || before.isr.iter().any(|it| !self.isr.contains(it))
@@ -48,7 +49,8 @@ impl LeaderState {
 pub enum BrokerFailure {
     ProcessExited,
     Restarted,
-    /// `silent_ms` counts from the last heartbeat, or from the controller's election if later.
+    /// The broker's session timed out. `silent_ms` counts from its last heartbeat, or from the
+    /// controller's election if that was later.
     SessionExpired {
         silent_ms: u64,
     },
@@ -70,7 +72,7 @@ pub enum ControllerFailure {
     Unknown,
 }
 
-/// A command that produced records of a commit.
+/// The kind of controller command that produced records of a metadata commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Cause {
@@ -94,7 +96,7 @@ pub enum Cause {
     },
     /// A preferred or unclean election, or a reassignment.
     Election,
-    /// An election from the log ends that the replicas reported.
+    /// A leader election based on the log end offsets that the replicas reported.
     Recovery,
     /// The controller's own check for partitions that need a leader.
     Reconcile,
@@ -107,7 +109,7 @@ pub enum Cause {
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     Started,
-    /// The lab adds this to its recording when it ends a pause. No server records it.
+    /// A paused process was resumed. Only the lab (the fault injection tool) records this event.
     Resumed,
 
     ZookeeperConnected,
@@ -159,7 +161,8 @@ pub enum Event {
     Requested {
         cause: Cause,
     },
-    /// `decide_us` is how long the decision took, and `commit_us` the time since then.
+    /// The controller committed metadata records. `decide_us` is the time taken to compute them,
+    /// and `commit_us` the time from then until the commit.
     Committed {
         position: Position,
         causes: Vec<Cause>,
@@ -187,8 +190,8 @@ pub enum Event {
     LogsRecovered {
         replicas: usize,
     },
-    /// The broker serves requests from metadata in which `partitions` changed, of which it leads
-    /// `leading`. `omitted` of those have no `PartitionChanged` event.
+    /// The broker applied a metadata update. `partitions` counts the changed partitions, `leading`
+    /// those of them that it leads, and `omitted` the led ones without a `PartitionChanged` event.
     MetadataApplied {
         position: Position,
         partitions: usize,
@@ -201,7 +204,7 @@ pub enum Event {
         took_us: u64,
     },
 
-    /// The leader has received a new state.
+    /// A partition's leader has received a new leader and ISR state.
     PartitionChanged {
         partition: PartitionId,
         position: Position,
@@ -214,7 +217,8 @@ pub enum Event {
         partition: PartitionId,
         end_offset: i64,
     },
-    /// The high watermark passed that batch, or records that were already waiting.
+    /// The high watermark passed the batch of a `FirstAppend` event, or records that were already
+    /// awaiting replication.
     HighWatermarkAdvanced {
         partition: PartitionId,
         offset: i64,
@@ -231,13 +235,13 @@ pub enum Event {
     Unknown,
 }
 
-/// A class of events that has its own ring.
+/// A class of events. Each class is kept in its own ring buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// Changes of servers and of leadership. These events name no topic.
     Cluster,
     Partition,
-    /// What a healthy cluster also does all the time.
+    /// Frequent events that also occur in a healthy cluster, such as heartbeats.
     Routine,
 }
 
@@ -249,7 +253,7 @@ impl Event {
     pub fn scope(&self) -> Scope {
         match self {
             Self::Heartbeat { .. } | Self::RequestForwarded { .. } => Scope::Routine,
-            // Without a quorum, these repeat until it is back.
+            // Pre-votes count as routine, because they repeat for as long as there is no quorum.
             Self::VoteRequested { pre_vote: true, .. } | Self::Voted { pre_vote: true, .. } => {
                 Scope::Routine
             }

@@ -1,4 +1,5 @@
-//! One ring of events per scope, so that a flood of one scope never evicts the events of another.
+//! Keeps events in one ring buffer per [`Scope`], so that a flood of one class of events never
+//! evicts those of another.
 
 use std::collections::VecDeque;
 
@@ -6,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::{Event, Scope};
 
-/// The capacity of each ring.
+/// The maximum number of events in each ring buffer.
 const EVENTS_MAX: usize = 1024;
 
-/// A reader's position. A cursor of another process reads from the oldest event.
+/// A reader's position in the event log. With a cursor from another process, reading starts at the
+/// oldest event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     /// Identifies the process by its start time.
@@ -22,14 +24,14 @@ pub struct Cursor {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
     pub sequence: u64,
-    /// By the monotonic clock.
+    /// The process's uptime when the event occurred, on the monotonic clock.
     pub uptime_us: u64,
     pub unix_us: u64,
     #[serde(flatten)]
     pub event: Event,
 }
 
-/// The result of one read.
+/// The result of one read of the event log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Page {
     pub next: Cursor,

@@ -6,7 +6,8 @@ use uuid::Uuid;
 
 use super::*;
 
-/// Each subscription is a bit set of topics. `owners` gives each partition's previous owner.
+/// Builds an assignor's input. Each subscription is a bit set of topics, and `owners` gives each
+/// partition's previous owner.
 fn spec(partitions: &[i32], subscriptions: &[u8], owners: &[usize]) -> GroupSpec {
     let topics: Vec<Topic> = (0..)
         .zip(partitions)

@@ -164,7 +164,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Admin clients remove members of both protocols with LeaveGroup.
+    /// Handles LeaveGroup, with which admin clients can remove members of either protocol.
     pub(crate) fn classic_leave(
         &mut self,
         context: &mut Context,

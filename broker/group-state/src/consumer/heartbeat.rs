@@ -45,7 +45,7 @@ impl ConsumerGroup {
         let is_changed =
             !std::sync::Arc::ptr_eq(&before, &after) && before.assigned != after.assigned;
         if is_changed {
-            // Each revocation gets the whole rebalance timeout.
+            // Cancel the running timer, so that each revocation gets the whole rebalance timeout.
             context.timers.cancel(&self.rebalance_timer(id));
         }
         self.watch_revocation(context, id);
@@ -142,8 +142,8 @@ fn check_epoch(current: &Current, request: &ConsumerHeartbeat) -> Result<(), Gro
 
 fn updated(mut old: Member, request: &ConsumerHeartbeat) -> Member {
     if request.member_epoch == JOIN_EPOCH {
-        // A join carries all fields. A restarted static member must not inherit a subscription that
-        // it no longer has.
+        // Start from the defaults, since a join carries all fields. A restarted static member must
+        // not inherit a subscription that it no longer has.
         old = Member { instance_id: old.instance_id, ..Member::default() };
     }
     Member {

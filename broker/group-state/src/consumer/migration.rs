@@ -81,8 +81,8 @@ impl ConsumerGroup {
         }
         let epoch = classic.generation_id;
         for (member, subscription, target) in adopted {
-            // During a rebalance, a cooperative member can own partitions that are in no
-            // assignment.
+            // Also keep the partitions that the member reports as owned: during a cooperative
+            // rebalance, they may be in no assignment.
             let claimed = subscription.owned.iter().filter(|partition| taken.insert(**partition));
             let assigned = target.iter().chain(claimed).map(|it| (*it, epoch)).collect();
             let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };

@@ -10,14 +10,16 @@ use crate::{Name, PartitionId, Partitions};
 /// The first version of OffsetCommit that supports member epochs.
 const MEMBER_EPOCH_VERSION: i16 = 9;
 
-/// The partitions of a valid commit whose offsets may belong to an earlier topic of the same name.
+/// The partitions that are rejected from an otherwise valid offset commit, because their offsets
+/// may belong to a deleted topic of the same name.
 pub(crate) struct RejectedPartitions {
     pub(crate) partitions: Partitions,
     pub(crate) error: GroupError,
 }
 
 impl ConsumerGroup {
-    /// An error rejects the whole commit.
+    /// Validates an offset commit, and returns any partitions to reject individually. An error
+    /// rejects the whole commit.
     pub(crate) fn validate_commit(
         &self,
         commit: &CommitOffsets,
@@ -49,9 +51,9 @@ impl ConsumerGroup {
         if unowned.is_empty() {
             return Ok(None);
         }
-        // Clients commit by topic name, or look up the id when they send the commit. The group does
-        // not store the names of deleted topics, so any partition that the member does not own may
-        // stand for one of a deleted topic.
+        // If the member had a topic that was deleted, reject all partitions that it does not own.
+        // Any of them may be meant for that topic: clients commit by name (or look up the id when
+        // sending), and the group does not store the names of deleted topics.
         let revoked_epoch = self.deleted_topic_epochs.get(&commit.member_id);
         if revoked_epoch.is_some_and(|it| epoch <= *it) || current.has_deleted_topic(cluster) {
             return Ok(Some(RejectedPartitions { partitions: unowned, error: lost(knows_epochs) }));

@@ -61,8 +61,8 @@ fn may_own_any(reported: Option<&Partitions>, partitions: &Owned) -> bool {
     partitions.keys().any(|partition| reported.is_none_or(|it| it.contains(partition)))
 }
 
-/// A member first revokes what is not in its target. Only then does it advance to the target's
-/// epoch and receive the partitions that are free.
+/// Computes a member's next assignment. The member first revokes what is not in its target. Only
+/// then does it advance to the target's epoch and receive the partitions that are free.
 fn step(
     current: &Current,
     target_epoch: i32,

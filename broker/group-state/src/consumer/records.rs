@@ -91,7 +91,7 @@ pub(super) fn encode(group_id: &Name, change: &Change) -> Record {
     }
 }
 
-/// Returns the group id and the change, or `None` for other record types.
+/// Decodes a consumer group record into its group id and change; `None` for other record types.
 pub(crate) fn decode(
     key: &Bytes,
     value: Option<&Bytes>,
@@ -212,7 +212,7 @@ fn current_value(current: &Current) -> CurrentValue {
 fn current(value: CurrentValue) -> Arc<Current> {
     let owned = |topics: &[TopicPartitions]| {
         let partitions = topics.iter().flat_map(|topic| {
-            // Kafka before 4.3 stores no assignment epochs.
+            // Kafka before 4.3 stores no assignment epochs, so fall back to the member epoch.
             let stored = topic.assignment_epochs.iter().flatten().copied();
             let epochs = stored.chain(std::iter::repeat(value.member_epoch.max(0)));
             topic.partitions.iter().map(|index| (topic.topic_id, *index)).zip(epochs)

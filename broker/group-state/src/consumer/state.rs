@@ -59,7 +59,7 @@ pub(crate) struct Member {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Classic {
     pub(super) session_timeout_ms: i32,
-    /// Never empty. The member uses the first one.
+    /// The protocols that the member supports. Never empty; the member uses the first one.
     pub(super) protocols: Vec<Protocol>,
 }
 

@@ -258,7 +258,7 @@ impl World {
     fn commit(&mut self, member: Member, partition: i32, retention_ms: Option<i64>) {
         let Member { group_id, member_id, instance_id, generation_id } = member;
         let offset = self.tokens as i64;
-        // The versions that can request a retention time have no leader epochs.
+        // Use OffsetCommit version 4 to request a retention time. It carries no leader epoch.
         let (leader_epoch, api_version) = if retention_ms.is_some() { (-1, 4) } else { (1, 10) };
         if retention_ms.is_none() {
             self.committed_in.insert(offset, self.topic_id);
@@ -479,7 +479,7 @@ impl World {
         }
         for group in self.coordinator.groups.values() {
             let reloaded = loaded.groups.get(&group.id).expect("a group in memory is in the log");
-            // A rebalancing group has state that is not written yet.
+            // Skip a rebalancing group, because part of its state is not written yet.
             if matches!(group.state, State::Stable | State::Empty) {
                 assert_eq!(durable(group), durable(reloaded));
             }

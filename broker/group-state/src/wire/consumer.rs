@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe.
+//! Converts ConsumerGroupHeartbeat and ConsumerGroupDescribe messages for the coordinator.
 
 use std::sync::Arc;
 

@@ -292,7 +292,7 @@ pub fn delete_offsets_response(
                 .collect(),
         }
     }));
-    // Clients look a topic up by name, so it must appear once.
+    // Sort to merge the entries of each topic: clients look it up by name, so it must appear once.
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     topics.dedup_by(|next, first| {
         let is_same = next.name == first.name;

@@ -1,4 +1,4 @@
-//! TxnOffsetCommit.
+//! Converts TxnOffsetCommit requests for the coordinator, and builds their responses.
 
 use coordinator_state::{Batch, Topic};
 use kafka::ErrorCode;
@@ -50,7 +50,8 @@ pub fn txn_commit_offsets_response<P>(
 ) -> TxnOffsetCommitResponse {
     let partition = |partition: &P| {
         let (partition_index, mut error) = result(partition);
-        // Older clients treat this error as fatal (KAFKA-7296).
+        // Send COORDINATOR_NOT_AVAILABLE to older clients, which treat COORDINATOR_LOAD_IN_PROGRESS
+        // as fatal (KAFKA-7296).
         if error == ErrorCode::CoordinatorLoadInProgress && api_version < 2 {
             error = ErrorCode::CoordinatorNotAvailable;
         }

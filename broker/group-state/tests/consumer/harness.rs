@@ -1,4 +1,4 @@
-//! A shard with its log, clock and cluster.
+//! A test harness: one group coordinator shard with a simulated log, clock and cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Requests for one group and one topic.
+//! Builders of the requests that the tests send, for one group and one topic.
 
 use std::sync::Arc;
 

@@ -73,7 +73,7 @@ impl Cleaning<'_> {
             || home.spare_bytes() < remaining.min(self.plan.config.segment_bytes.into())
     }
 
-    /// Copies the next segments into one. `None` after the last.
+    /// Compacts the next group of segments into one new segment. `None` when none are left.
     pub fn copy_next(&mut self, progress: Progress<'_>) -> Result<Option<Cleaned>, CleanError> {
         let sources = self.next_sources()?;
         let (Some(first), Some(last)) = (sources.first(), sources.last()) else { return Ok(None) };
@@ -159,7 +159,7 @@ impl Cleaning<'_> {
                 && index_bytes <= config.segment_index_bytes as usize
                 && source.end_offset - first.base_offset <= i32::MAX.into()
         });
-        // A single segment is tried even if it is larger than the free space: its copy may not be.
+        // Take at least one segment, even if it exceeds the free space: it may fit once compacted.
         let count = fitting.count().max(1);
         Ok(sources.drain(..count).collect())
     }
@@ -240,8 +240,8 @@ fn step(progress: Progress<'_>, bytes: usize) -> Result<(), CleanError> {
     }
 }
 
-/// The batches of a source. A corrupt batch or a gap is an error: a corrupt key must not supersede
-/// another one, and a merge must not hide a gap.
+/// Reads the batches of a segment that is being cleaned. Corruption and gaps are errors: a corrupt
+/// key must not supersede another one, and merging segments must not hide a gap.
 struct Batches<'a> {
     source: &'a Source,
     scan: Scanner,

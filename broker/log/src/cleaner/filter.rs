@@ -71,9 +71,9 @@ impl Cleaning<'_> {
             }
             return builder.build().map(Some);
         }
-        // The marker's records are gone here, superseded by records below the first dirty offset. A
-        // replica that has not compacted that far may still have them and replicate them to a new
-        // replica, which then needs the marker. So keep it until all have compacted that far.
+        // Keep the marker until all replicas have compacted up to the first dirty offset. One that
+        // has not may still have the transaction's records, which are superseded here, and pass
+        // them to a new replica, which then needs the marker.
         let required = header.next_offset().max(self.plan.cleanable.first_dirty_offset);
         let is_unused =
             self.plan.removal_bound >= required || mutants::active(Mutant::DropMarkerEarly);
@@ -84,8 +84,8 @@ impl Cleaning<'_> {
         Ok((!is_removed).then_some(batch))
     }
 
-    /// Notes that a tombstone or marker below `offset` is removed. It rounds up to what all replicas
-    /// have compacted, so that most cleanings persist only one value.
+    /// Raises `purged_offset` because a tombstone or marker below `offset` is removed. Rounds up to
+    /// the offset that all replicas have compacted, so that most cleanings persist only one value.
     fn note_purged(&mut self, offset: i64) {
         let compacted = self.plan.cleanable.first_dirty_offset.min(self.plan.removal_bound);
         self.purged_offset = self.purged_offset.max(offset).max(compacted);

@@ -9,14 +9,14 @@ use records::HEADER_BYTES;
 use super::{Buffer, COLD_BYTES_MAX, ColdRead, Extent};
 use crate::disk::ReadMode;
 
-/// A smaller read is cheaper to copy.
+/// The minimum size of a zero-copy read. A smaller one is cheaper to copy.
 const REGION_BYTES_MIN: usize = 64 << 10;
-/// Covers the default distance between two index entries.
+/// The read size for locating a batch: the default `index.interval.bytes` plus one batch header.
 const SEARCH_BYTES: usize = 4096 + HEADER_BYTES;
 
 impl ColdRead {
-    /// The file and the bytes to send. They start with a whole batch, may end inside one, and do
-    /// not reach the limit offset. No CRC is checked.
+    /// The file and byte range for a zero-copy send. The range starts with a whole batch, may end
+    /// inside one, and does not reach the limit offset. No CRC is checked.
     ///
     /// `None` if the read is small, if either end is not in the page cache, or if anything is
     /// irregular. [`Self::execute`] handles all of these.
@@ -51,7 +51,7 @@ impl ColdRead {
         }
         let position =
             self.last_visible.as_ref()?.execute_with(mode).ok()??.position.min(extent.end);
-        // The index has no checksum, so the batch must confirm it.
+        // Verify the position against the batch header, because the index has no checksum.
         let header =
             Buffer::new(extent, mode, limit, position, HEADER_BYTES).ok()?.header().ok()??;
         (header.base_offset < limit).then_some(position)

@@ -15,7 +15,7 @@ impl Segment {
         home.shared.open(self.file_id + FILE_NUMBER, open)
     }
 
-    /// Reads the file of a segment that ends at or before `end_offset`.
+    /// Loads the transaction index of a segment that ends at or before `end_offset`.
     pub(crate) fn load_aborts(&mut self, home: &Home, end_offset: i64) -> Result<(), StorageError> {
         let file = DiskFile::open(&self.path(home, "txnindex"))?;
         self.aborts = AbortIndex::load(&file, self.base_offset..end_offset)?.map(Arc::new);
@@ -55,7 +55,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Makes the file and its name durable, and frees the cached entries.
+    /// Syncs the transaction index and its directory entry, and frees the cached entries.
     pub(crate) fn sync_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
         if self.aborts.is_some() {
             self.abort_file(home)?.sync()?;
@@ -75,7 +75,7 @@ impl Segment {
         self.aborts.as_ref().is_some_and(|index| index.end_offset() > offset)
     }
 
-    /// Removes the entries of markers from `offset` on.
+    /// Removes the aborted transactions whose markers are at or above `offset` from the index.
     pub(crate) fn truncate_aborts(&mut self, home: &Home, offset: i64) -> Result<(), StorageError> {
         if self.aborts_are_lost && offset <= self.base_offset {
             AbortIndex::default().truncated(&*self.abort_file(home)?, offset)?;

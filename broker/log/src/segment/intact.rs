@@ -12,7 +12,7 @@ use crate::disk::{DiskFile, StorageError};
 pub(crate) enum Found {
     /// A batch with a valid CRC and plausible offsets, and its position.
     Batch(u32, BatchHeader, Bytes),
-    /// Bytes without such a batch, and the offsets between the batches around them.
+    /// Bytes that contain no intact batch, and the offsets between the batches around them.
     Corrupt { bytes: Range<u32>, offsets: Range<i64>, error: BatchError },
 }
 
@@ -22,14 +22,14 @@ pub(crate) struct IntactBatches {
     scan: Scanner,
 
     size: u32,
-    /// The position after what was last returned.
+    /// The file position after the last batch or corrupt range that was returned.
     position: u32,
     /// The offsets that later batches may have.
     offsets: Range<i64>,
 }
 
 impl IntactBatches {
-    /// `size` and `offsets` are those that the segment should have.
+    /// Starts a scan of a segment file, given the segment's expected size and offset range.
     pub(crate) fn new(
         file: Arc<DiskFile>,
         size: u32,
@@ -39,7 +39,7 @@ impl IntactBatches {
         Ok(Self { scan: Scanner::new(file.clone(), 0, end), file, size, position: 0, offsets })
     }
 
-    /// The offsets after what was last returned.
+    /// The segment's offsets after the last batch or corrupt range that was returned.
     pub(crate) fn remaining_offsets(&self) -> Range<i64> {
         self.offsets.clone()
     }
@@ -59,8 +59,8 @@ impl IntactBatches {
             }
             Err(error) => error,
         };
-        // Try the batch's own length first. A search byte by byte could mistake a record's value
-        // for a batch.
+        // To find the next batch, try the corrupt batch's length field first. A search byte by byte
+        // could mistake a record's value for a batch.
         let mut resumed = self.scan.position();
         let mut next = self.read()?.ok();
         if next.is_none() {
@@ -93,14 +93,14 @@ impl IntactBatches {
         let (mut fields, size) = (&start[..], bytes.len());
         let (base_offset, length) = (fields.get_i64(), fields.get_i32());
         let is_single = usize::try_from(length) == Ok(size - (HEADER_BYTES - fields.len()));
-        // If the CRC is valid, the base offset itself is what is corrupt.
+        // Distrust the base offset if the CRC is valid, because it must then be the corrupt field.
         let is_trusted = is_single && valid_batches(self.file.clone(), bytes)?.is_empty();
         Ok((is_trusted && offsets.contains(&base_offset)).then_some(base_offset))
     }
 
-    /// Whether the batch that was just read skips offsets that the next one has. The CRC does not
-    /// cover base offsets, so one of the two is wrong. Leaves the scanner after the batches that may
-    /// be: after the second too, unless a third one confirms it.
+    /// Whether the batch just read follows an offset gap and overlaps the next batch. If so, one of
+    /// their base offsets, which no CRC covers, is corrupt. The scanner then skips both batches, or
+    /// only the first if a third batch confirms the second.
     fn is_contradicted(&mut self, header: &BatchHeader) -> Result<bool, StorageError> {
         if header.base_offset == self.offsets.start {
             return Ok(false);

@@ -93,7 +93,7 @@ fn an_unknown_producer_does_not_start_above_its_rejected_batch() {
         send(4),
         Err(AppendError::OutOfOrderSequence(ProducerError::OutOfOrderSequence { expected: 3, .. }))
     ));
-    // An earlier batch may start, and the limit does not apply to a known producer.
+    // The producer may start below the limit of 3, and may pass it once the log knows the producer.
     for sequence in 2..5 {
         send(sequence).expect("append");
     }

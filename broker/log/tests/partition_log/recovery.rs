@@ -16,7 +16,7 @@ fn config() -> LogConfig {
     LogConfig { segment_bytes: 1500, index_interval_bytes: 200, ..LogConfig::KAFKA }
 }
 
-/// Several segments, two epochs, one idempotent producer.
+/// Builds a log with several segments, two leader epochs and one idempotent producer.
 fn filled() -> Fixture {
     let mut fixture = Fixture::new(config(), 0);
     fixture.log.assign_topic_id(Uuid::from_u128(7)).expect("assign");

@@ -127,7 +127,7 @@ fn a_replica_that_has_compacted_differently_is_a_source() {
     for compacts_source in [false, true] {
         let (mut broken, mut source) = (replica(compacted(1000), 0), replica(compacted(1000), 0));
         clean(if compacts_source { &mut source.log } else { &mut broken.log }, RECORDS, 0);
-        // The longer range spans the gaps between several batches.
+        // Corrupt several batches, so that the range spans the offset gaps between them.
         (100..260).step_by(40).for_each(|position| corrupt(&broken, 0, position));
         repair_all(&mut broken.log, &source.log);
 
@@ -204,7 +204,7 @@ fn a_marker_that_recovery_skipped_takes_effect_after_its_repair() {
 #[test]
 fn a_range_is_assembled_from_the_parts_that_several_replicas_have() {
     let (mut broken, source) = (replica(plain(), 0), replica(plain(), 0));
-    // Nothing of these batches survives, so the part is spliced in.
+    // Zero three whole batches, so that the repair cannot match them and must rewrite the segment.
     (1..4).rev().for_each(|index| change_batch(&broken, index, |batch| batch.fill(0)));
     let range = search(&broken.log).remove(0);
     let first = copy(&source.log, range.offsets.start..range.offsets.start + 1);
@@ -247,7 +247,8 @@ fn a_flipped_bit_in_a_base_offset_is_repaired_and_never_served() {
                 }
             }
         }
-        // A consumer or a repair may start at the wrong offset.
+        // A read at the corrupt base offset, by a consumer or a repair, must not return wrong
+        // records.
         let wrong = (index ^ (1 << bit)) as i64;
         let read = |log: &Log| log.read(wrong, 1, RECORDS, true).ok()?.execute().ok();
         let served = read(&broken.log).filter(|it| !it.is_empty());
@@ -260,7 +261,7 @@ fn a_flipped_bit_in_a_base_offset_is_repaired_and_never_served() {
 #[test]
 fn batches_that_a_corrupt_base_offset_hides_are_not_removed() {
     let (mut broken, source) = (replica(one_segment(), 0), replica(one_segment(), 0));
-    // The two agree with each other, so they seem intact.
+    // Shift the base offsets of two adjacent batches equally, so that they seem intact.
     change_batch(&broken, 11, |batch| batch[7] ^= 32);
     change_batch(&broken, 10, |batch| batch[7] ^= 32);
     let (before, range) = (contents(&broken), search(&broken.log).remove(0));
@@ -324,7 +325,8 @@ fn a_log_that_is_truncated_at_a_missing_file_still_supplies_its_end() {
 fn a_log_that_another_program_has_opened_may_have_gaps() {
     let mut log = replica(compacted(1000), 0);
     log.log.close().unwrap();
-    // What Kafka and older releases do when they open a log, and what their cleaners may leave.
+    // Imitate Kafka or an older release: remove the `.deleted` files, as opening the log does, and
+    // leave a gap after a segment, as the cleaner may.
     files_of_kind(&log.directory, "deleted").iter().for_each(|it| fs::remove_file(it).unwrap());
     let path = &files_of_kind(&log.directory, "log")[1];
     let bytes = fs::read(path).unwrap();

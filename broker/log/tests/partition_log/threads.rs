@@ -25,7 +25,7 @@ const WRITES_PER_ROUND: usize = 20;
 type Write = (Bytes, Option<Bytes>);
 type Table = BTreeMap<Bytes, Bytes>;
 
-/// What the lock protects.
+/// The log and its model, which the threads share under one lock.
 struct Partition {
     log: Log,
     /// The model: every committed write by offset.

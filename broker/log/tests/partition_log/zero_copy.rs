@@ -10,7 +10,7 @@ use crate::support::{Fixture, keyed};
 #[test]
 fn a_region_starts_like_an_ordinary_read_and_ends_below_the_limit() {
     let mut fixture = Fixture::new(LogConfig { segment_bytes: 300_000, ..LogConfig::KAFKA }, 0);
-    // tmpfs does not say whether a page is cached.
+    // Use a real disk, because tmpfs does not report whether a page is cached.
     let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     fixture.directory = disk.path().join("orders-0");
     let log = fixture.open(Recovery::default());

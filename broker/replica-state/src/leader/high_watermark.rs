@@ -41,7 +41,7 @@ impl Leader {
             || mutants::active(Mutant::AcknowledgeBelowMinIsr)
     }
 
-    /// A topic with fewer replicas than `min.insync.replicas` needs all of them.
+    /// `min.insync.replicas`, capped at the number of replicas.
     pub(super) fn effective_min_isr(&self, min_isr: usize) -> usize {
         min_isr.min(self.followers.len() + 1)
     }

@@ -9,7 +9,7 @@ use rustls::pki_types::PrivateKeyDer;
 use super::{Certificates, Identity, Problem};
 
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
-/// JCEKS has the same layout, but encrypts keys with a proprietary scheme.
+/// The magic number of JCEKS, which has the layout of JKS but a proprietary key encryption.
 pub(super) const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
 const KEY_ENTRY: usize = 1;
 const CERTIFICATE_ENTRY: usize = 2;
@@ -27,7 +27,7 @@ pub(super) fn identity(
     if bytes.starts_with(&JCEKS_MAGIC) {
         return Err(Problem::Jceks);
     }
-    // As in Kafka, a key store is never used without its integrity check.
+    // Always check a key store's integrity, as Kafka does, with an empty password if none is set.
     let mut entries = open(bytes, Some(password.unwrap_or_default()))?.into_iter();
     let (key, chain) = entries
         .find_map(|entry| Some((entry.encrypted_key?, entry.chain)))

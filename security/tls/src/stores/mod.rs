@@ -38,7 +38,7 @@ enum Problem {
 /// The unparsed content of a store, from a file or from inline PEM.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Source {
-    /// The property that selected it.
+    /// The `ssl.*` property that configures this store.
     pub(crate) key: &'static str,
     name: String,
     bytes: Vec<u8>,

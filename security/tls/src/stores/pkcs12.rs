@@ -1,4 +1,4 @@
-//! The PKCS#12 format.
+//! Reads key stores and trust stores in the PKCS#12 format.
 
 use p12_keystore::error::Error;
 use p12_keystore::{KeyStore, Pkcs12Archive, Pkcs12ImportPolicy};
@@ -28,12 +28,12 @@ pub(super) fn identity(bytes: &[u8], password: &str) -> Result<Identity, Problem
     })
 }
 
-/// As in Java, the issuers in a key's chain are not trusted. OpenSSL marks no certificate as trusted,
-/// so all of them are in a store without keys.
+/// Reads the trusted certificates of a store. As in Java, the issuers in a key's chain are not
+/// trusted. In a store without keys all certificates are, because OpenSSL marks none as trusted.
 pub(super) fn certificates(bytes: &[u8], password: Option<&str>) -> Result<Certificates, Problem> {
     let store = match password {
         Some(password) => Pkcs12Archive::from_pkcs12(bytes, password),
-        // Java skips the integrity check too.
+        // Without a password, skip the integrity check, as Java does.
         None => Pkcs12Archive::from_pkcs12(&without_mac(bytes).map_err(|_| Problem::Corrupt)?, ""),
     };
     let store = store.map_err(|_| Problem::StorePassword)?;
