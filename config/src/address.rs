@@ -10,7 +10,7 @@ const ZOOKEEPER_PORT_DEFAULT: u16 = 2181;
 pub struct ConnectString {
     /// The `HOST:PORT` of each server, without duplicates. Never empty.
     pub servers: Vec<String>,
-    /// Starts with a slash. Empty if there is no chroot.
+    /// The chroot path, with its leading slash. Empty if there is none.
     pub chroot: String,
 }
 
@@ -26,7 +26,8 @@ pub enum ConnectStringError {
 }
 
 impl ConnectString {
-    /// Like ZooKeeper's Java client, this skips empty entries and the spaces around a server.
+    /// Parses `zookeeper.connect`. Like ZooKeeper's Java client, it skips empty entries and the
+    /// spaces around a server.
     pub fn parse(text: &str) -> Result<Self, ConnectStringError> {
         let (list, chroot) = text.split_at(text.find('/').unwrap_or(text.len()));
         let mut servers = Vec::new();
@@ -48,7 +49,8 @@ impl ConnectString {
         Ok(Self { servers, chroot: chroot.into() })
     }
 
-    /// Reports servers that follow the chroot. It is no error, because metadata may be stored there.
+    /// Warns if the chroot contains a comma, as when servers are listed after it. This is not an
+    /// error, because the cluster may already store metadata under that chroot.
     pub fn warning(&self) -> Option<String> {
         self.chroot.contains(',').then(|| {
             format!(

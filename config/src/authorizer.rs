@@ -1,4 +1,4 @@
-//! The authorizer that a configuration asks for.
+//! Builds the ACL authorizer from a server's settings.
 
 use security::{Authorizer, InvalidPrincipal, Principal};
 
@@ -12,11 +12,11 @@ const SECRET: &str = "janus.cluster.secret.file";
 
 /// The value of `authorizer.class.name` that enables ACLs.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-/// Its equivalent in Kafka's ZooKeeper mode.
+/// The authorizer class of Kafka's ZooKeeper mode, which also enables ACLs.
 const ACL_AUTHORIZER: &str = "kafka.security.authorizer.AclAuthorizer";
 
 impl Settings {
-    /// `None` if ACLs are disabled.
+    /// The configured authorizer, or `None` if ACLs are disabled.
     pub fn authorizer(&self) -> Option<Authorizer> {
         (!self.get(setting!(CLASS)).trim().is_empty()).then(|| Authorizer {
             super_users: self.super_users().flatten().collect(),

@@ -26,7 +26,8 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, Error> {
     Ok(properties.into_iter().map(|it| (it.key, it.value.trim().to_owned())).collect())
 }
 
-/// The values that include quotes or a comment, by line. A pipe cannot be read twice, and has none.
+/// Warns about values that seem to include quotes or a comment by mistake. Skips a pipe, which
+/// cannot be read twice.
 pub fn warnings(path: &Path) -> Vec<String> {
     let text = path.is_file().then(|| text::read_at_most(path, BYTES_MAX).ok()).flatten();
     let (properties, _) = properties::parse(&text.unwrap_or_default());

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::topic::in_units_of;
 use crate::{STANDARD_AUTHORIZER, Scope, Settings, Type, server_key, topic_keys};
 
-/// Compared among all servers that read them.
+/// The keys whose values should match on all servers that read them.
 const CLUSTER_WIDE: &[&str] = &[
     "log.retention.ms",
     "log.retention.bytes",
@@ -39,7 +39,8 @@ const CLUSTER_WIDE: &[&str] = &[
     "janus.authorizer.audit.only",
 ];
 
-/// Compared only within a role, because brokers and controllers have different listeners.
+/// The keys whose values should match among brokers and among controllers, but not between the two,
+/// whose listeners differ.
 pub const PER_ROLE: &[&str] = &[
     "listener.security.protocol.map",
     "sasl.enabled.mechanisms",
@@ -52,7 +53,7 @@ pub const PER_ROLE: &[&str] = &[
     "janus.sasl.oauthbearer.allow.unsigned",
 ];
 
-/// A setting that a controller reports.
+/// A controller's value of a setting, reported for comparison with other servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reported {
     pub key: &'static str,
@@ -60,7 +61,7 @@ pub struct Reported {
     pub is_default: bool,
 }
 
-/// The keys that [`values`] reads. None is a password.
+/// The config keys needed to compare servers with [`values`]. They include no passwords.
 pub fn keys() -> impl Iterator<Item = &'static str> {
     CLUSTER_WIDE.iter().chain(PER_ROLE).flat_map(|name| synonyms(name))
 }
@@ -87,7 +88,7 @@ pub fn values<'a>(lookup: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static
     CLUSTER_WIDE.iter().chain(PER_ROLE).filter_map(|name| Some((*name, value(name)?))).collect()
 }
 
-/// The compared settings that a controller reads.
+/// A controller's values of the settings that servers should agree on.
 pub fn of_controller(settings: &Settings) -> Vec<Reported> {
     let read = keys().filter(|key| server_key(key).is_some_and(|it| it.scope != Scope::Broker));
     let report = |key: &'static str| {
@@ -97,7 +98,7 @@ pub fn of_controller(settings: &Settings) -> Vec<Reported> {
     read.filter_map(report).collect()
 }
 
-/// The key, followed by those that apply if it is not set.
+/// The key `name`, followed by its fallback keys in order of precedence.
 fn synonyms(name: &'static str) -> Vec<&'static str> {
     let family = topic_keys().find(|it| it.synonyms.first() == Some(&name));
     family.map_or_else(|| vec![name], |it| it.synonyms.to_vec())

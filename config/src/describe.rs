@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use crate::{Key, Scope, Settings, Source, Synonym, Update, Usage, server_keys, topic, topic_keys};
 
-/// One key of a resource.
+/// One config entry of a broker or topic, as DescribeConfigs reports it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Described {
     pub key: &'static Key,
-    /// `None`: not set and without a default, or sensitive.
+    /// The effective value. `None` if it is sensitive, or unset and without a default.
     pub value: Option<String>,
     pub source: Source,
     /// Cannot be changed while the cluster runs.
     pub read_only: bool,
-    /// Everything that has a say, the one that counts first. Values of sensitive keys are left out.
+    /// The config synonyms, highest precedence first. Sensitive values are omitted.
     pub synonyms: Vec<Synonym>,
 }
 
@@ -73,14 +73,14 @@ impl Settings {
     }
 }
 
-/// Sorted by where they come from, and only from the one on that has the `name` itself. A value that follows
-/// from a key in coarser units counts as a default without synonyms.
+/// Sorts synonyms by source, and drops those before the first one called `name`, as Kafka does. A
+/// value derived from a key in coarser units therefore shows as a default without synonyms.
 fn as_kafka_shows(name: Option<&&'static str>, mut synonyms: Vec<Synonym>) -> Vec<Synonym> {
     synonyms.sort_by_key(|it| it.source.wire_id());
     synonyms.into_iter().skip_while(|it| Some(&it.name) != name).collect()
 }
 
-/// The key itself and, for a key in milliseconds, the coarser ones behind it.
+/// A broker key and its fallbacks in coarser units, such as `log.roll.ms` and `log.roll.hours`.
 fn broker_synonyms(key: &'static Key) -> Vec<&'static Key> {
     let family = topic_keys().find(|it| it.synonyms.first() == Some(&key.name));
     match family {

@@ -1,8 +1,8 @@
-//! Who a log directory belongs to: `meta.properties`, and a lock against a second process.
+//! Formats and opens log directories: `meta.properties`, and a lock against a second process.
 //!
-//! A directory is formatted before its first use and names its cluster, its node and itself.
-//! Anything else is refused: a server that started on the wrong directory could serve another
-//! cluster's records, or vote as a node whose disk was lost.
+//! Formatting records the cluster ID, node ID and directory ID. An unformatted or mismatched
+//! directory is rejected: a server that started on it could serve another cluster's records, or
+//! vote as a node whose disk was lost.
 
 use std::fmt;
 use std::fs::{self, File, TryLockError};
@@ -22,27 +22,29 @@ use crate::properties;
 
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 pub(crate) const LOCK: &str = ".lock";
-/// What Kafka in KRaft mode has beside `meta.properties`, whose format is the same as ours.
+/// The metadata log of Kafka in KRaft mode. It identifies a Kafka directory, whose
+/// `meta.properties` has the same format as Janus's.
 pub(crate) const KRAFT_LOG: &str = "__cluster_metadata-0";
 pub(crate) const KRAFT_BOOTSTRAP: &str = "bootstrap.checkpoint";
 
-/// A cluster's name: 16 random bytes as 22 characters of base64url, never starting with a dash (it
-/// could be taken for a flag).
+/// A cluster ID: 16 random bytes as 22 characters of base64url. It never starts with a dash, which
+/// could be mistaken for a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClusterId(Uuid);
 
 impl ClusterId {
-    /// Makes an id of random bytes, which the caller draws.
+    /// Creates a cluster ID from random bytes that the caller supplies.
     pub fn from_random_bytes(bytes: [u8; 16]) -> Self {
         let mut uuid = uuid::Builder::from_random_bytes(bytes).into_uuid().into_bytes();
-        // The first six bits are the first character; 62 is the dash.
+        // Avoid a leading dash: the first six bits give the first base64url character, and 62 is
+        // `-`.
         if uuid[0] >> 2 == 62 {
             uuid[0] &= 0x7f;
         }
         Self(Uuid::from_bytes(uuid))
     }
 
-    /// Reads an id. The error says what is wrong with it.
+    /// Parses a cluster ID. The error explains why the text is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
         let wrong = |why: &str| {
             format!(
@@ -68,12 +70,12 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// The 22 characters with which Kafka writes a UUID.
+/// Formats a UUID as Kafka does: 22 characters of base64url.
 pub fn format_uuid(uuid: &Uuid) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(uuid.as_bytes())
 }
 
-/// Reads Kafka's 22 characters. Only the canonical spelling of a UUID is one.
+/// Parses a UUID in Kafka's 22-character base64url form. Rejects non-canonical encodings.
 pub fn parse_uuid(text: &str) -> Option<Uuid> {
     let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
     Uuid::from_slice(&bytes).ok()
@@ -85,7 +87,7 @@ pub struct FormattedDirectory {
     pub path: PathBuf,
     pub cluster_id: ClusterId,
     pub node_id: i32,
-    /// Drawn when it was formatted. A wiped and formatted disk is another directory.
+    /// The random ID assigned at formatting. A wiped and reformatted disk gets a new one.
     pub directory_id: Uuid,
     _lock: Lock,
     marker: Marker,
@@ -101,7 +103,7 @@ impl FormattedDirectory {
 #[derive(Clone, Debug)]
 pub struct Marker {
     directory: PathBuf,
-    /// While it is open, no other file can get its inode number.
+    /// The `meta.properties` file, kept open so that no other file can reuse its inode number.
     file: Arc<File>,
 }
 
@@ -124,7 +126,7 @@ impl Marker {
     }
 }
 
-/// Held while a process uses a directory.
+/// An exclusive lock on a log directory, released on drop.
 #[derive(Debug)]
 pub(crate) struct Lock(File);
 
@@ -191,8 +193,8 @@ pub enum DirectoryError {
     Inaccessible { path: PathBuf, reason: String, advice: &'static str },
 }
 
-/// Gives `directory` to a node of a cluster. It is created if it does not exist; its id is drawn by
-/// the caller.
+/// Formats `directory` for a node by writing `meta.properties`, and creates it if necessary. The
+/// caller supplies the random directory ID.
 pub fn format(
     directory: &Path,
     cluster_id: ClusterId,
@@ -202,7 +204,8 @@ pub fn format(
     let unreadable = |error: io::Error| unreadable(directory, error);
     refuse_kafka(directory)?;
     fs::create_dir_all(directory).map_err(unreadable)?;
-    // A running server holds the lock of a formatted directory, and another disk may be added.
+    // Report a formatted directory as such even if a running server has locked it, so that another
+    // disk can be formatted meanwhile.
     let _lock = match lock(directory) {
         Err(DirectoryError::Locked { .. }) if directory.join(META_PROPERTIES).exists() => None,
         locked => Some(locked?),
@@ -221,7 +224,8 @@ pub fn format(
     write(directory, &text).map_err(unreadable)
 }
 
-/// Takes a formatted directory into use: of the node `node_id`, and of `cluster` if it is known.
+/// Locks and opens a formatted directory. Fails unless it belongs to `node_id`, and to `cluster` if
+/// that is given.
 pub fn open(
     directory: &Path,
     node_id: i32,
@@ -258,10 +262,10 @@ pub fn open(
     }
 }
 
-/// An error for a directory of Apache Kafka in KRaft mode. Its `meta.properties` could be taken for ours;
-/// a broker that does not know the topics would take their records for leftovers.
+/// Rejects a directory of Apache Kafka in KRaft mode. Its `meta.properties` looks like Janus's, and
+/// a broker that does not know its topics would treat their logs as leftovers.
 pub fn refuse_kafka(directory: &Path) -> Result<(), DirectoryError> {
-    // After an adoption, a plain file has the name of the log.
+    // Count only a directory: migrating to Janus leaves a plain file in place of the metadata log.
     let log = directory.join(KRAFT_LOG).is_dir().then_some(KRAFT_LOG);
     match log.or(directory.join(KRAFT_BOOTSTRAP).exists().then_some(KRAFT_BOOTSTRAP)) {
         Some(file) => Err(DirectoryError::OfKafka { path: directory.into(), file }),
@@ -310,7 +314,7 @@ fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
     meta().map(Some).map_err(|reason| DirectoryError::Unreadable { path, reason })
 }
 
-/// All or nothing, and on disk before it returns.
+/// Writes `meta.properties` atomically and durably.
 pub(crate) fn write(directory: &Path, text: &str) -> io::Result<()> {
     atomic_file::write(&directory.join(META_PROPERTIES), text.as_bytes())
 }
@@ -330,11 +334,12 @@ pub(crate) fn lock(directory: &Path) -> Result<Lock, DirectoryError> {
     }
 }
 
-/// Kafka locks the same file with `fcntl`, which on a local file system is independent of `flock`.
+/// Locks Apache Kafka out by also taking its `fcntl` lock, which on a local file system is
+/// independent of `flock`.
 fn exclude_kafka(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError> {
     let try_lock = || fcntl_lock(&lock.0, FlockOperation::NonBlockingLockExclusive);
     let locked = try_lock().or_else(|_| {
-        // On NFS both are the same kind of lock, so the conflict may be with this process's `flock`.
+        // Release this process's `flock` and retry, because on NFS it conflicts with `fcntl` locks.
         lock.0.unlock().ok();
         try_lock().inspect(|()| drop(lock.0.try_lock()))
     });
@@ -355,7 +360,7 @@ pub(crate) fn unreadable(path: &Path, error: io::Error) -> DirectoryError {
     }
 }
 
-/// What to do about an error that the host's setup can cause on an intact disk.
+/// Advice for I/O errors that the host's setup can cause, such as permissions or a read-only mount.
 pub fn access_advice(error: &io::Error) -> Option<&'static str> {
     match error.kind() {
         io::ErrorKind::ReadOnlyFilesystem => Some(
@@ -471,7 +476,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         format(folder.path(), cluster(), 1, Uuid::from_bytes([7; 16])).unwrap();
         let first = open(folder.path(), 1, None).unwrap();
-        // A child process gets such a copy, and keeps it until it runs its own program.
+        // Duplicate the lock's descriptor, as a forked child process does until it calls `exec`.
         let _of_a_child = first._lock.0.try_clone().unwrap();
         assert!(matches!(open(folder.path(), 1, None), Err(DirectoryError::Locked { .. })));
         drop(first);

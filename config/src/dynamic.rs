@@ -1,4 +1,4 @@
-//! Checks of configuration that is changed while the cluster runs. Texts follow Kafka's.
+//! Validates dynamic config changes. The error messages follow Kafka's.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::{
     topic_keys,
 };
 
-/// Whether a topic may have this value.
+/// Validates one topic config.
 pub fn validate_topic_config(name: &str, value: &str) -> Result<(), String> {
     let key = topic_key(name).ok_or_else(|| unknown("topic config name", name, topic_keys()))?;
     key.validate(value)?;
@@ -19,7 +19,7 @@ pub fn validate_topic_config(name: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a topic may have all of these values.
+/// Validates a set of topic configs.
 pub fn validate_topic_configs(
     broker: &Settings,
     values: &BTreeMap<String, String>,
@@ -30,7 +30,8 @@ pub fn validate_topic_configs(
     validate_topic_together(broker, values)
 }
 
-/// Whether values that are allowed each for itself fit together. Others are passed over.
+/// Validates constraints between topic configs, such as the minimum and maximum compaction lag.
+/// Individually invalid values are ignored.
 pub fn validate_topic_together(
     broker: &Settings,
     values: &BTreeMap<String, String>,
@@ -48,9 +49,9 @@ pub fn validate_topic_together(
     Ok(())
 }
 
-/// Whether a broker's key may have this value while it runs: for one broker, or for all of them.
+/// Validates a dynamic broker config, either per-broker or cluster-wide.
 ///
-/// Keys that nobody knows may have any value, as in Kafka, where they belong to plugins.
+/// Unknown keys may have any value, as in Kafka, where they belong to plugins.
 pub fn validate_broker_config(name: &str, value: &str, one_broker: bool) -> Result<(), String> {
     let Some(key) = known_key(name) else { return Ok(()) };
     match key.update {
@@ -86,13 +87,13 @@ pub fn parse_connection_overrides(value: &str) -> Option<Vec<(&str, usize)>> {
     entries.collect()
 }
 
-/// Whether a group may have this value.
+/// Validates one group config.
 pub fn validate_group_config(name: &str, value: &str) -> Result<(), String> {
     let key = group_keys().find(|key| key.name == name);
     key.ok_or_else(|| unknown("group config name", name, group_keys()))?.validate(value)
 }
 
-/// Whether a client metrics subscription may have this value.
+/// Validates one config of a client metrics subscription.
 pub fn validate_client_metrics_config(name: &str, value: &str) -> Result<(), String> {
     let key = client_metrics_keys().find(|key| key.name == name);
     key.ok_or_else(|| unknown("client metrics configuration", name, client_metrics_keys()))?

@@ -1,39 +1,39 @@
-//! What is wrong with a configuration: where, why, and what to do about it.
+//! Configuration errors, each with a location, a reason and a suggested fix.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Everything that is wrong with a configuration.
+/// All errors found in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigErrors {
-    /// Those of the file first, in its order.
+    /// The errors, starting with those in the properties file in line order.
     pub errors: Vec<ConfigError>,
 }
 
-/// One thing that is wrong.
+/// One configuration error, with its location and a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
     pub origin: Origin,
     pub reason: String,
-    /// What to do. There is always something.
+    /// How to fix the error. Never empty.
     pub suggestion: String,
 }
 
-/// Where a value stands. In the order in which errors are told.
+/// Where a value was set. Errors are reported in the order of these variants.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// A line of the file, counted from 1.
     Line { file: Arc<str>, line: usize },
-    /// The file as a whole: what is missing has no line.
+    /// The properties file as a whole, for errors without a line, such as a missing key.
     File(Arc<str>),
-    /// The variable of this name.
+    /// The environment variable with this name.
     Environment(String),
     /// `--override` with this text.
     Override(String),
 }
 
 impl ConfigErrors {
-    /// `Ok` when there are none.
+    /// Returns `value` if `errors` is empty, and the errors otherwise.
     pub(crate) fn or<T>(mut errors: Vec<ConfigError>, value: T) -> Result<T, Self> {
         if errors.is_empty() {
             return Ok(value);
@@ -52,7 +52,7 @@ impl From<ConfigError> for ConfigErrors {
 impl std::error::Error for ConfigErrors {}
 impl std::error::Error for ConfigError {}
 
-/// One line each.
+/// Prints one error per line.
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, error) in self.errors.iter().enumerate() {

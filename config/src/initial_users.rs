@@ -25,7 +25,7 @@ pub enum InitialUsersError {
     Malformed { path: PathBuf, line: usize },
 }
 
-/// Returns no users if there is no file.
+/// Reads a new cluster's initial SCRAM users. Returns none if the file does not exist.
 pub fn read(directory: &Path) -> Result<Vec<InitialUser>, InitialUsersError> {
     let path = directory.join(FILE);
     let text = match text::read(&path).map_err(io::Error::from) {
@@ -53,7 +53,7 @@ fn parse(line: &str) -> Option<InitialUser> {
     Some((name, mechanism, credential))
 }
 
-/// Writes the file, unless there are no users.
+/// Writes the `bootstrap-users` file, unless there are no users.
 pub fn write(directory: &Path, users: &[InitialUser]) -> Result<(), InitialUsersError> {
     if users.is_empty() {
         return Ok(());

@@ -16,7 +16,7 @@ use crate::directory::{
     unreadable, write,
 };
 
-/// The program that can open a directory.
+/// Whether a log directory is currently formatted for Apache Kafka or for Janus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     Kafka,
@@ -31,13 +31,14 @@ pub struct Identity {
     directory_id: Option<Uuid>,
 }
 
-/// Works while a server is running.
+/// Reads a directory's owner and IDs from `meta.properties`. Takes no lock, so it works while a
+/// server is running.
 pub fn identify(directory: &Path) -> Result<Identity, DirectoryError> {
     refuse_kafka(directory)?;
     read(&directory.join(META_PROPERTIES))
 }
 
-/// Like [`identify`], for a directory of Kafka in KRaft mode, before or after its adoption.
+/// Reads the IDs of a KRaft directory, before or after its migration to Janus.
 pub fn identify_kraft(directory: &Path) -> Result<Identity, DirectoryError> {
     let path = directory.join(META_PROPERTIES);
     let identity = read(&path)?;
@@ -54,7 +55,8 @@ pub fn check_unused(directory: &Path) -> Result<(), DirectoryError> {
     if directory.join(LOCK).exists() { lock(directory).map(drop) } else { Ok(()) }
 }
 
-/// Does nothing if `to` has it already. `new_id` is used if the directory has never had an id.
+/// Rewrites `meta.properties` so that `to` (Kafka or Janus) can open the directory, unless it
+/// already can. `new_id` is used if the directory has never had an ID.
 pub fn hand_over(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), DirectoryError> {
     let _lock = lock(directory)?;
     let Identity { owner, cluster_id, node_id, directory_id } = identify(directory)?;
@@ -84,7 +86,8 @@ pub fn hand_over(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), Direct
         fs::copy(&current, &backup)?;
         fs::File::open(&backup)?.sync_all()?;
         write(directory, &text)?;
-        // Root may run this for the server's user. Anyone else has no need to, and may not.
+        // Give the files to the directory's owner, in case root runs this. Ignore errors: other
+        // users may not call `chown`, and do not need to.
         let user = directory.metadata()?;
         for path in [current, backup, directory.join(".lock")] {
             chown(path, Some(user.uid()), Some(user.gid())).ok();

@@ -1,4 +1,4 @@
-//! One row of the table of keys: what a key is called, what it may be, and what it is for.
+//! Config key definitions: name, type, default, validation and description.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -9,32 +9,32 @@ pub use crate::address::parse_host_port;
 use crate::address::{ConnectString, VoterAddress};
 use crate::keys;
 
-/// A key of a configuration.
+/// The definition of a config key, like Kafka's `ConfigDef.ConfigKey`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Key {
-    /// Kafka's name of it.
+    /// The key's name, such as `log.retention.ms`.
     pub name: &'static str,
-    /// What its value is made of.
+    /// The type of the key's value.
     pub kind: Type,
-    /// The value of a key that nobody set. `None`: there is none.
+    /// The default value, if there is one.
     pub default: Option<&'static str>,
-    /// What its value must satisfy beyond its type.
+    /// The constraint on the value, in addition to its type.
     pub check: Check,
-    /// What it is for, in one line.
+    /// A one-line description of the key.
     pub doc: &'static str,
-    /// Who has such a key.
+    /// The server role or resource type that the key applies to.
     pub scope: Scope,
-    /// Whether it can be changed while the server runs.
+    /// Whether and how the key can be updated dynamically.
     pub update: Update,
-    /// For keys of topics: the broker keys whose value is the default, the first one that is set.
+    /// For a topic key, the broker keys that supply its default. The first one that is set applies.
     pub synonyms: &'static [&'static str],
-    /// Whether it makes a difference.
+    /// Whether Janus implements, ignores or rejects the key.
     pub usage: Usage,
-    /// Not shown to clients: for tests and measurements.
+    /// Whether the key is hidden from clients, because it is only for tests and benchmarks.
     pub internal: bool,
 }
 
-/// What a value is made of. The names are Kafka's.
+/// The type of a config value, as in Kafka's `ConfigDef.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
     Boolean,
@@ -43,39 +43,39 @@ pub enum Type {
     Short,
     Long,
     Double,
-    /// Separated by commas.
+    /// A comma-separated list.
     List,
-    /// A Java class. Janus has none, and keeps the value as it is.
+    /// A Java class name. Janus loads no classes, and keeps the value as a string.
     Class,
-    /// Never shown.
+    /// A sensitive string, which is never displayed.
     Password,
 }
 
-/// What a value must satisfy beyond its type.
+/// A constraint on a config value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Check {
     Any,
     AtLeast(i64),
     Between(i64, i64),
-    /// A range, or one value outside it.
+    /// The value must lie between the first two numbers, or equal the third.
     BetweenOr(i64, i64, i64),
     Fraction(f64, f64),
-    /// For lists: every element.
+    /// The value, or each element of a list, must be one of these strings.
     OneOf(&'static [&'static str]),
     OneOfIgnoringCase(&'static [&'static str]),
     NotEmpty,
     /// `*`, or a list of partition:broker.
     ThrottledReplicas,
-    /// Every element is a host and a port and, before a separator, a node's id. The second part is
-    /// how that is written.
+    /// A list of `HOST:PORT`, each after a node ID if there is a separator. The fields are the
+    /// separator and the syntax to show in messages, such as `@` and `ID@HOST:PORT`.
     Each(&'static str, &'static str),
-    /// Every element is a host and a port and, behind `=`, another host and port.
+    /// A list of `HOST:PORT=HOST:PORT` pairs.
     AddressMap,
-    /// Host and port of every server of an ensemble, and perhaps a path at the end.
+    /// A ZooKeeper connect string: a list of servers and an optional chroot.
     Connect,
 }
 
-/// Who has a key.
+/// The server role or resource type that a config key applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     Broker,
@@ -91,27 +91,27 @@ pub enum Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
     ReadOnly,
-    /// For one broker only.
+    /// The key can be updated dynamically, but only per broker.
     PerBroker,
-    /// For one broker, or as the default of all.
+    /// The key can be updated dynamically, per broker or as a cluster-wide default.
     ClusterWide,
 }
 
-/// Whether a key makes a difference.
+/// Whether Janus implements, ignores or rejects a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
     Used,
-    /// Kafka knows it, Janus does nothing with it. One warning.
+    /// A Kafka key that Janus ignores. Setting it logs one warning.
     Unused,
-    /// It promises something, such as protection, that Janus does not give: any value but the
-    /// default is refused.
+    /// A key for a guarantee that Janus does not provide, such as a security feature. Any value but
+    /// the default is rejected.
     Refused,
-    /// Older versions of Kafka knew it. One warning, and clients do not see it.
+    /// A key that Kafka has removed. Setting it logs one warning, and clients do not see it.
     Retired,
 }
 
 impl Key {
-    /// Why `value` is no value of this key. `Ok` for one that is.
+    /// Checks `value` against the key's type and constraint. The error gives the reason.
     pub fn validate(&self, value: &str) -> Result<(), String> {
         let value = value.trim();
         let invalid = |why: String| {
@@ -124,7 +124,7 @@ impl Key {
             Type::Boolean | Type::String | Type::Class | Type::Password | Type::List => None,
             Type::Short => value.parse::<i16>().ok().map(f64::from),
             Type::Int => value.parse::<i32>().ok().map(f64::from),
-            // Every bound in the table is small enough to compare as f64.
+            // Converting to f64 is safe: every key's bounds are small enough to compare that way.
             Type::Long => value.parse::<i64>().ok().map(|it| it as f64),
             Type::Double => value.parse::<f64>().ok().filter(|it| !it.is_nan()),
         };
@@ -200,7 +200,7 @@ impl Key {
         }
     }
 
-    /// Whether its value must not be shown.
+    /// Whether the key's value is a secret that must not be displayed.
     pub fn is_sensitive(&self) -> bool {
         self.kind == Type::Password
     }
@@ -228,7 +228,7 @@ impl Key {
     }
 }
 
-/// The words of the table.
+/// Defines the builder methods of `Key` that `table!` entries use as modifiers, such as `between`.
 macro_rules! words {
     ($($word:ident$(($($argument:ident: $of:ty),*))?: $field:ident = $value:expr;)*) => {
         impl Key {
@@ -288,7 +288,8 @@ kinds! {
     password: Password;
 }
 
-/// Writes a part of the table: `/// doc`, `"name": type = "default", word, word(argument);`
+/// Defines a module's `KEYS`. Each entry is a doc comment, which becomes the key's description,
+/// followed by `"name": type = "default", modifier, modifier(argument);`.
 macro_rules! table {
     ($($(#[doc = $doc:literal])+ $name:literal: $kind:ident $(= $default:literal)?
         $(, $word:ident $(($($argument:expr),*))?)*;)*) => {
@@ -345,17 +346,17 @@ impl fmt::Display for Check {
     }
 }
 
-/// All keys that a server's file may hold.
+/// All config keys that `server.properties` may contain.
 pub fn server_keys() -> impl Iterator<Item = &'static Key> {
     keys::SERVER.iter().flat_map(|(_, keys)| keys.iter())
 }
 
-/// All keys of topics.
+/// All topic config keys.
 pub fn topic_keys() -> impl Iterator<Item = &'static Key> {
     keys::TOPIC.iter()
 }
 
-/// All keys of groups.
+/// All group config keys.
 pub fn group_keys() -> impl Iterator<Item = &'static Key> {
     keys::RESOURCE.iter().filter(|key| key.scope == Scope::Group)
 }
@@ -365,21 +366,21 @@ pub fn client_metrics_keys() -> impl Iterator<Item = &'static Key> {
     keys::RESOURCE.iter().filter(|key| key.scope == Scope::ClientMetrics)
 }
 
-/// The key of a server's file that is called `name`.
+/// Looks up a broker or controller config key by name.
 pub fn server_key(name: &str) -> Option<&'static Key> {
     static BY_NAME: LazyLock<HashMap<&str, &Key>> =
         LazyLock::new(|| server_keys().map(|key| (key.name, key)).collect());
     BY_NAME.get(name).copied()
 }
 
-/// The key of topics that is called `name`.
+/// Looks up a topic config key by name.
 pub fn topic_key(name: &str) -> Option<&'static Key> {
     topic_keys().find(|key| key.name == name)
 }
 
-/// The known name nearest to a mistyped one, if any is near enough to be meant.
+/// The known key closest to `name`, if it is close enough to suggest after a typo.
 pub fn nearest(name: &str, keys: impl Iterator<Item = &'static Key>) -> Option<&'static str> {
-    // Names come from users: nothing that long is a mistyped key.
+    // Skip the search for very long user input, which cannot be a mistyped key.
     if name.len() > 100 {
         return None;
     }
@@ -408,7 +409,7 @@ fn are_throttled_replicas(value: &str) -> bool {
         })
 }
 
-/// `host:port`, behind a node's id if there is a separator for one.
+/// Whether `element` is a valid `HOST:PORT`, after a node ID and `separator` unless that is empty.
 fn is_endpoint(element: &str, separator: &str) -> bool {
     let address = match separator {
         "" => Some(element),

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use crate::directory::{DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, lock, unreadable};
 
 const NOTICE: &str = "Janus has adopted this directory. `janus adopt undo` returns it to Kafka.\n";
-/// Follows the notice if this node has a Janus controller.
+/// Precedes the Janus controller's directory in the placeholder file for Kafka's metadata log.
 const CONTROLLER_PREFIX: &str = "Controller: ";
 
-/// Kafka's metadata log, before or after the adoption.
+/// The path of Kafka's metadata log, before or after [`adopt`] has renamed it.
 pub fn metadata_log(directory: &Path) -> PathBuf {
     let original = directory.join(KRAFT_LOG);
     if !original.is_dir() && is_adopted(directory) { saved(directory, KRAFT_LOG) } else { original }
@@ -25,13 +25,14 @@ pub fn is_adopted(directory: &Path) -> bool {
     [KRAFT_LOG, KRAFT_BOOTSTRAP].iter().any(|name| saved(directory, name).exists())
 }
 
-/// The directory that was passed to [`adopt`].
+/// The Janus controller's directory that [`adopt`] recorded for this node, if any.
 pub fn controller_directory(directory: &Path) -> Option<PathBuf> {
     let text = fs::read_to_string(directory.join(KRAFT_LOG)).ok()?;
     Some(text.split_once(CONTROLLER_PREFIX)?.1.into())
 }
 
-/// Can be repeated. `controller` is the directory of the controller that has a copy of the metadata.
+/// Converts a KRaft directory for Janus by renaming Kafka's metadata files. Idempotent.
+/// `controller` is the directory of the Janus controller that has imported the metadata.
 pub fn adopt(directory: &Path, controller: Option<&Path>) -> Result<(), DirectoryError> {
     change(directory, || {
         let (log, saved_log) = (directory.join(KRAFT_LOG), saved(directory, KRAFT_LOG));
@@ -47,7 +48,7 @@ pub fn adopt(directory: &Path, controller: Option<&Path>) -> Result<(), Director
     })
 }
 
-/// Reverts [`adopt`]. Can be repeated.
+/// Reverts [`adopt`], so that Kafka can use the directory again. Idempotent.
 pub fn restore(directory: &Path) -> Result<(), DirectoryError> {
     change(directory, || {
         rename_if_present(&saved(directory, KRAFT_BOOTSTRAP), &directory.join(KRAFT_BOOTSTRAP))?;
@@ -61,7 +62,7 @@ pub fn restore(directory: &Path) -> Result<(), DirectoryError> {
 
 fn change(directory: &Path, edit: impl FnOnce() -> io::Result<()>) -> Result<(), DirectoryError> {
     let _lock = lock(directory)?;
-    // Root may run this for the server's user, who must be able to open the lock file.
+    // Give the lock file to the directory's owner, so that the server can open it if root ran this.
     if let Ok(user) = directory.metadata() {
         chown(directory.join(LOCK), Some(user.uid()), Some(user.gid())).ok();
     }

@@ -5,10 +5,10 @@
 //!  topic override  >  dynamic of the broker  >  of all brokers  >  Settings     (TopicSettings)
 //! ```
 //!
-//! One table ([`Key`]) says what a key is called, may be and is for. It feeds the loader, the
-//! checks of dynamic changes, DescribeConfigs, `janus config explain` and the documentation. All is
-//! validated while it is loaded; the getters cannot fail afterwards. `directory` holds the other
-//! thing that stands on disk before a server starts: who a log directory belongs to.
+//! One table of [`Key`] definitions gives each key's name, valid values and description. It drives
+//! the loader, dynamic config validation, DescribeConfigs, `janus config explain` and the
+//! documentation. Values are validated on load, so getters cannot fail. `directory` handles
+//! `meta.properties`, which ties a log directory to a cluster and a node.
 //!
 //! Read `key`, `keys`, `typed`, `settings`, `loader`, `server`, `topic`, `dynamic`, in this order.
 

@@ -4,10 +4,11 @@ use crate::{Key, Origin, Source, server_key};
 
 pub(crate) const PREFIX: &str = "listener.name.";
 
-/// The value of a prefixed key.
+/// The value of a key with a `listener.name.` prefix.
 #[derive(Clone)]
 pub(crate) struct ListenerValue {
-    /// `NAME` or `NAME.MECHANISM`.
+    /// The listener, and optionally the SASL mechanism, from the prefix: `NAME` or
+    /// `NAME.MECHANISM`.
     pub(crate) scope: String,
     pub(crate) key: &'static Key,
     pub(crate) value: String,
@@ -20,7 +21,8 @@ impl ListenerValue {
         format!("{PREFIX}{}.{}", self.scope, self.key.name)
     }
 
-    /// Variables often have a single underscore for any separator, as in `SASL_SSL_SCRAM_SHA_256`.
+    /// Whether the value applies to this listener or mechanism. Environment variables match any
+    /// separator, because they often use `_` for all of them, as in `SASL_SSL_SCRAM_SHA_256`.
     pub(crate) fn is_for(&self, scope: &str) -> bool {
         let dotted = |text: &str| text.replace(['_', '-'], ".");
         match self.source {

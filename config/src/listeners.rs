@@ -1,4 +1,4 @@
-//! Where a server listens, what it tells others about that, and which listener is whose.
+//! Parses and validates a server's listeners, their advertised addresses and their roles.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::{ConfigError, ConfigErrors, Setting, Settings, setting};
 /// The name under which `janus.metrics.listener` takes `listener.name.*` keys.
 pub const METRICS_LISTENER: &str = "METRICS";
 
-/// How a listener is protected.
+/// A listener's encryption and authentication, as in Kafka's `security.protocol`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecurityProtocol {
     Plaintext,
@@ -25,15 +25,15 @@ pub enum SecurityProtocol {
 /// One listener of this server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// In capitals, as Kafka compares it.
+    /// The listener name, normalized to upper case as in Kafka.
     pub name: String,
-    /// Where to bind. Empty: on every interface.
+    /// The host to bind. Empty means all interfaces.
     pub host: String,
-    /// 0: the system chooses one.
+    /// The port to bind. With 0, the operating system chooses one.
     pub port: u16,
-    /// What others are told. Never empty and never a wildcard address.
+    /// The host advertised to clients and other servers. Never empty or a wildcard address.
     pub advertised_host: String,
-    /// 0: the port that was bound.
+    /// The advertised port. 0 means the port that was actually bound.
     pub advertised_port: u16,
     pub security_protocol: SecurityProtocol,
 }
@@ -41,18 +41,18 @@ pub struct Listener {
 /// The listeners of this server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listeners {
-    /// In the order of the key `listeners`, never empty.
+    /// The listeners, in the order of the `listeners` setting. Never empty.
     pub listeners: Vec<Listener>,
-    /// The one of them on which brokers talk to each other; empty for a controller.
+    /// The name of the inter-broker listener. Empty on a controller.
     pub inter_broker: String,
-    /// The name and protocol of the listener at which controllers are reached.
+    /// The name of the controller listener.
     pub controller: String,
     pub controller_protocol: SecurityProtocol,
 }
 
 impl Listeners {
-    /// The listeners of a broker: all that are not listeners of controllers. `host_name` is what an
-    /// address that names no host advertises. All that is wrong comes back at once.
+    /// Parses a broker's listeners, excluding controller listeners, and returns all errors
+    /// together. A listener without a host advertises `host_name`.
     pub fn of_broker(settings: &Settings, host_name: &str) -> Result<Self, ConfigErrors> {
         let controllers = controller_names(settings);
         let mut reader = Reader { settings, errors: Vec::new() };
@@ -98,23 +98,23 @@ impl Listeners {
         reader.finish(listeners, String::new(), controller)
     }
 
-    /// The listener called `name`, in any case.
+    /// Looks up a listener by name, ignoring case.
     pub fn named(&self, name: &str) -> Option<&Listener> {
         self.listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name))
     }
 }
 
 impl Listener {
-    /// Whether only this machine can reach it.
+    /// Whether the listener is reachable only from this machine.
     pub fn is_loopback(&self) -> bool {
         address::is_loopback(&self.host)
     }
 
-    /// What to bind, in the order in which to try it. Every interface where no host is named, and IPv4
-    /// before IPv6 where a name stands for both: most clients ask for that first. An error when the
-    /// name is not known.
+    /// The addresses to try to bind, in order. An empty host means all interfaces. A host name's
+    /// IPv4 addresses come first, because most clients try them first. Fails if the name does not
+    /// resolve.
     pub fn bind_addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        // The JVM binds both families for 0.0.0.0, too.
+        // Treat 0.0.0.0 as both IPv4 and IPv6, as the JVM does.
         if self.host.is_empty() || self.host == "0.0.0.0" {
             let every: [IpAddr; 2] = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
             return Ok(every.map(|address| SocketAddr::new(address, self.port)).to_vec());
@@ -124,7 +124,7 @@ impl Listener {
         Ok(addresses)
     }
 
-    /// `host:port`, as messages name it.
+    /// The bind address as `host:port`, for log and error messages.
     pub fn bind_address(&self) -> String {
         let host = if self.host.is_empty() { "0.0.0.0" } else { &self.host };
         address::endpoint(host, self.port)
@@ -158,7 +158,7 @@ impl SecurityProtocol {
     }
 }
 
-/// The name of this machine, as others may know it.
+/// This machine's host name, which a listener without a host advertises.
 pub fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname")
         .map(|name| name.trim().to_string())
@@ -177,7 +177,7 @@ fn controller_names(settings: &Settings) -> Vec<String> {
     settings.get(setting!("controller.listener.names")).iter().map(|it| it.to_uppercase()).collect()
 }
 
-/// Reads the keys of listeners and gathers what is wrong with them.
+/// Parses the listener settings and collects their errors.
 struct Reader<'a> {
     settings: &'a Settings,
     errors: Vec<ConfigError>,
@@ -280,7 +280,7 @@ impl Reader<'_> {
         let key = setting!("listener.security.protocol.map").allow_static();
         match protocols.get(name) {
             Some(protocol) => return *protocol,
-            // As in Kafka, while nobody has written a map.
+            // As in Kafka, a controller listener defaults to PLAINTEXT if the map is not set.
             None if is_controller && !self.settings.is_set(key) => {}
             None => {
                 let at = if self.settings.is_set(key) { key.name() } else { "listeners" };
@@ -311,7 +311,7 @@ impl Reader<'_> {
                 let reason = format!("{key}: unknown security protocol '{protocol}'");
                 self.fail(key, reason, "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
             }
-            // What is wrong with a name was said once.
+            // An invalid protocol is already reported. Assume PLAINTEXT to avoid follow-up errors.
             let protocol = parsed.unwrap_or(SecurityProtocol::Plaintext);
             if protocols.insert(name.to_uppercase(), protocol).is_some() {
                 let reason = format!("{key}: listener {name} is mapped more than once");
@@ -347,7 +347,7 @@ impl Reader<'_> {
         endpoints
     }
 
-    /// Each listener has a port of its own, except that IPv4 and IPv6 may share one.
+    /// Rejects listeners that share a port, unless one is IPv4 and the other IPv6.
     fn check_ports(&mut self, endpoints: &[Endpoint]) {
         let watched: Vec<(String, u16)> = self
             .settings
@@ -389,8 +389,8 @@ impl Reader<'_> {
             return found.map(|it| it.name.clone()).unwrap_or_default();
         }
         let protocol = self.settings.get(setting!("security.inter.broker.protocol"));
-        // Kafka's default is the listener that is called like the protocol. A broker with one
-        // listener leaves no choice anyway.
+        // Default to the listener named after the inter-broker protocol, as Kafka does, or to the
+        // broker's only listener.
         let named = listeners.iter().find(|it| it.name.eq_ignore_ascii_case(protocol));
         match (named, listeners) {
             (Some(it), _) | (None, [it]) => {
@@ -415,7 +415,7 @@ impl Reader<'_> {
     }
 }
 
-/// Whether two addresses cannot both be listened on.
+/// Whether two bind addresses conflict.
 fn share(host: &str, port: u16, with: &Endpoint) -> bool {
     let family = |host: &str| host.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
     let both_families = matches!((family(host), family(&with.host)), (Some(a), Some(b)) if a != b);

@@ -1,4 +1,4 @@
-//! Reading a server's file, variables and overrides, and gathering everything that is wrong.
+//! Loads a server's properties file, environment variables and overrides, and collects all errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,15 +10,16 @@ use crate::providers::{self, Providers, is_provider_key};
 use crate::{Key, Settings, Source, Usage, Variable, nearest, server_key, server_keys};
 use crate::{properties, setting};
 
-/// Lists the variables, separated by commas, whose backslashes are ordinary characters.
+/// The environment variable that lists, with commas, the variables in which `\` is not an escape.
 pub const LITERAL_VARIABLES: &str = "JANUS_LITERAL_VARIABLES";
 
-/// Settings on their way to be complete.
+/// Accumulates settings and errors while a configuration is loaded.
 #[derive(Default)]
 pub(crate) struct Loader {
     pub(crate) settings: Settings,
     pub(crate) errors: Vec<ConfigError>,
-    /// Keys that somebody wanted to set and whose value is wrong: their defaults say nothing.
+    /// Keys that were misspelled or set to an invalid value. Checks that depend on them are
+    /// skipped.
     broken: BTreeSet<&'static str>,
     pub(crate) unknown_listener_keys: Vec<(String, Origin)>,
     provider_settings: BTreeMap<String, String>,
@@ -26,8 +27,8 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    /// Reads `path`, then `KAFKA_*` and `KAFKA_CFG_*` variables, then `overrides` (`key=value`). A
-    /// file that cannot be read at all is the one error that comes alone.
+    /// Reads `path`, then `KAFKA_*` and `KAFKA_CFG_*` variables, then `overrides` (`key=value`).
+    /// Fails immediately if the file is unreadable, and collects all other errors.
     pub(crate) fn read(
         path: &Path,
         overrides: &[String],
@@ -48,7 +49,8 @@ impl Loader {
         let pass = |providers| {
             Self::parse_with(providers, text, file.clone(), overrides, environment.iter().cloned())
         };
-        // Any source can declare a provider for the variables of any other.
+        // Find the config providers in a first pass, because one source may use a provider that
+        // another declares.
         let mut first = pass(Providers::default());
         if first.provider_settings.is_empty() {
             return first;
@@ -109,8 +111,7 @@ impl Loader {
         ConfigErrors::or(self.errors, self.settings)
     }
 
-    /// Whether these keys have the values that somebody wanted. What depends on another value is
-    /// not worth reporting.
+    /// Whether all of these keys loaded without errors. Checks use it to avoid follow-up errors.
     pub(crate) fn sound(&self, keys: &[&str]) -> bool {
         keys.iter().all(|key| !self.broken.contains(key))
     }
@@ -125,7 +126,7 @@ impl Loader {
         self.errors.push(ConfigError { origin, reason, suggestion });
     }
 
-    /// The same at the place of `key`.
+    /// Records an error at the location where `key` was set.
     pub(crate) fn fail_at(
         &mut self,
         key: impl AsRef<str>,
@@ -135,8 +136,8 @@ impl Loader {
         self.errors.push(self.settings.error(key, reason, suggestion));
     }
 
-    /// Variables that stand for a key; all others belong to somebody else. `KAFKA_NODE_ID` is
-    /// stronger than `KAFKA_CFG_NODE_ID`.
+    /// Applies the environment variables that name a config key, and leaves the rest to other
+    /// programs. `KAFKA_NODE_ID` takes precedence over `KAFKA_CFG_NODE_ID`.
     fn put_environment(&mut self, environment: impl Iterator<Item = (String, String)>) {
         let mut found: Vec<(bool, String, String, String)> = Vec::new();
         let mut literal = String::new();
@@ -163,7 +164,8 @@ impl Loader {
         }
     }
 
-    /// Kafka's images copy a variable into `server.properties`, so the escapes of that file apply.
+    /// Sets a key after decoding properties file escapes in its value. They apply because Kafka's
+    /// container images copy environment variables into `server.properties`.
     fn put_escaped(&mut self, key: &str, text: &str, origin: Origin) {
         let advice = format!(
             "write \\\\ for a literal backslash, or list the variable in {LITERAL_VARIABLES}"
@@ -217,7 +219,7 @@ impl Loader {
         };
         if let Err(reason) = key.validate(value) {
             self.broken.insert(key.name);
-            // A resolved value may be a secret.
+            // Report the config provider reference, not its resolved value, which may be a secret.
             if written != value {
                 let reason =
                     format!("{name}: {} resolves to an invalid value", text::escape(written));
@@ -269,7 +271,8 @@ impl Loader {
         if belongs_to_a_listener_or_plugin(name) {
             return self.warn(&origin, format!("'{name}' has no effect in Janus"));
         }
-        // A line without a value may be a password that was wrapped or lost its '='. So may inline PEM.
+        // Hide an unknown key that has no value or looks like base64. It may be part of an inline
+        // PEM block, or a password that was wrapped or lost its '='.
         let is_base64 = name.len() >= 20
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"+/".contains(&it));
         let shown =
@@ -292,7 +295,7 @@ impl Loader {
         self.settings.warnings.push(format!("{origin}: {warning}"));
     }
 
-    /// What only several keys together can get wrong, whoever reads them.
+    /// Validates the constraints between keys that apply to both brokers and controllers.
     fn check_together(&mut self) {
         self.check_node_id();
         let no_more_than = [
@@ -371,7 +374,8 @@ impl Loader {
         }
     }
 
-    /// A session that ends before the next heartbeat would fence everybody.
+    /// Requires the session timeout to exceed the heartbeat interval, or all brokers would be
+    /// fenced.
     fn check_session(&mut self) {
         let (interval, timeout) =
             (setting!("broker.heartbeat.interval.ms"), setting!("broker.session.timeout.ms"));
@@ -388,7 +392,8 @@ impl Loader {
         }
     }
 
-    /// Who sets both means topics that are created without numbers of their own.
+    /// Rejects `min.insync.replicas` above `default.replication.factor` if both are set, because
+    /// topics created with these defaults would fail every `acks=all` write.
     fn check_replicas(&mut self) {
         let (minimum, factor) = (
             setting!("min.insync.replicas").allow_static(),
@@ -444,7 +449,7 @@ impl Loader {
     }
 }
 
-/// The variables of this process. One that is not UTF-8 names no key.
+/// This process's environment variables, skipping those that are not UTF-8.
 pub fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -473,7 +478,8 @@ fn read_text(path: &Path, file: &Arc<str>) -> Result<String, ConfigError> {
     })
 }
 
-/// The setting that a stray backslash has joined to the one before it. Options of a JAAS entry can look the same.
+/// Finds a known key that an accidental trailing backslash has joined to this property's value.
+/// Skips sensitive keys, because JAAS options can look the same.
 fn swallowed_key(property: &properties::Property) -> Option<&str> {
     if known_key(&property.key).is_some_and(Key::is_sensitive) {
         return None;
@@ -481,8 +487,8 @@ fn swallowed_key(property: &properties::Property) -> Option<&str> {
     property.continued_keys.iter().map(String::as_str).find(|name| known_key(name).is_some())
 }
 
-/// An override as messages show it. The value is hidden unless the key, or the one that was probably meant,
-/// is known not to be a password.
+/// Formats an `--override` argument for messages. The value is hidden unless the key, or the one
+/// that was probably meant, is known not to be a password.
 fn without_secret(text: &str) -> String {
     let Some((name, _)) = text.trim_start().split_once(['=', ':', ' ']) else { return text.into() };
     let key = known_key(name).or_else(|| server_key(nearest(name, server_keys())?));
@@ -493,7 +499,7 @@ fn without_secret(text: &str) -> String {
     }
 }
 
-/// Kafka passes these on: to one listener, or to a class that it loads.
+/// Whether the key has a prefix with which Kafka passes it on to a listener or a plugin.
 fn belongs_to_a_listener_or_plugin(name: &str) -> bool {
     ["listener.name.", "rsm.config.", "rlmm.config."]
         .iter()

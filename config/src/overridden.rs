@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use crate::topic::{Synonym, synonyms};
 use crate::{Key, Role, Scope, Settings, Source, Usage, server_keys, setting, topic_keys};
 
-/// Kafka accepts dynamic values for these, and Janus reads them only at startup.
+/// Keys that are dynamic in Kafka, but that Janus reads only at startup.
 const STATIC_IN_JANUS: [&str; 1] = ["group.consumer.assignment.interval.ms"];
 
-/// Both roles read these, but `janus up --set` gives them to one.
+/// Keys exempt from the wrong-role warning: brokers and controllers both read them, although
+/// `janus up --set` gives them to only one role.
 const READ_BY_BOTH: [&str; 5] = [
     "advertised.listeners",
     "log.dir",
@@ -18,7 +19,8 @@ const READ_BY_BOTH: [&str; 5] = [
 ];
 
 impl Settings {
-    /// What the dynamic configuration overrides, and which of its keys have no effect.
+    /// Warns about static settings that dynamic configs override, and dynamic configs without
+    /// effect.
     pub fn dynamic_warnings(&self) -> BTreeSet<String> {
         let mut warnings: BTreeSet<String> = self.overridden(true).into_iter().collect();
         for key in server_keys().filter(|it| is_dynamic(self.source(*it))) {
@@ -37,7 +39,8 @@ impl Settings {
         warnings
     }
 
-    /// What another key of the same file overrides, such as `log.retention.hours` next to `log.retention.ms`.
+    /// Warns about keys that another key in the same file overrides, as `log.retention.ms`
+    /// overrides `log.retention.hours`.
     pub(crate) fn shadowed(&self) -> Vec<String> {
         let mut warnings = self.overridden(false);
         if self.is_set(setting!("log.dir")) && self.is_set(setting!("log.dirs")) {
@@ -48,7 +51,8 @@ impl Settings {
         warnings
     }
 
-    /// The keys that only the other role reads. Variables are exempt, because both servers of a container share them.
+    /// Warns about controller keys set on a broker, and vice versa. Environment variables are
+    /// exempt, because both servers in a container share them.
     pub(crate) fn misplaced(&self, role: Role) -> Vec<String> {
         let (scope, readers) = match role {
             Role::Broker => (Scope::Controller, "controllers"),
@@ -71,7 +75,8 @@ impl Settings {
         .collect()
     }
 
-    /// The static settings that lose to a dynamic one, or else to a static one.
+    /// Warns about static settings that are overridden: by a dynamic config if `by_dynamic`, and
+    /// otherwise by another static setting.
     fn overridden(&self, by_dynamic: bool) -> Vec<String> {
         let own_layers = |key: &'static Key| -> Vec<Synonym> {
             let layers = self.layers(key).into_iter();

@@ -11,7 +11,7 @@ use crate::properties;
 
 pub const FILE: &str = "bootstrap-features.properties";
 
-/// Why the file cannot be used.
+/// An error in reading or writing `bootstrap-features.properties`.
 #[derive(Debug, thiserror::Error)]
 pub enum PinError {
     #[error("cannot access {}: {error}", path.display())]

@@ -12,9 +12,10 @@ pub(crate) struct Property {
     pub(crate) line: usize,
     pub(crate) key: String,
     pub(crate) value: String,
-    /// What the value includes that was probably not meant to be part of it, and what to do.
+    /// A warning if the value seems to include something by mistake, such as quotes or a comment.
     pub(crate) pitfall: Option<&'static str>,
-    /// The keys that its continuation lines would have as lines of their own.
+    /// The keys that the continuation lines would set on their own, to detect accidental
+    /// backslashes.
     pub(crate) continued_keys: Vec<String>,
 }
 
@@ -22,7 +23,7 @@ const COMMENT: &str = "the value includes the '#' and what follows; move the com
                        line, or write \\# to keep it";
 const QUOTES: &str = "the value includes its quotes; remove them, or write \\\" to keep them";
 
-/// What cannot be read, on which line, and what to do.
+/// A syntax error in a properties file, with its line and a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SyntaxError {
     pub(crate) line: usize,
@@ -55,7 +56,8 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
             errors.push(SyntaxError { line, reason, suggestion });
         };
         match property(line, &whole) {
-            // Java takes it. It is a file that was cut off, or an edit that was not finished.
+            // Reject a final backslash, unlike Java: it suggests a truncated file or an unfinished
+            // edit.
             _ if !complete => wrong(
                 "the file ends with a line continuation backslash".into(),
                 "remove the backslash or complete the value",
@@ -88,7 +90,7 @@ pub(crate) fn parse_value(text: &str) -> Result<String, String> {
     Ok(value)
 }
 
-/// The line, with its line break, that gives `key` exactly this value.
+/// Formats an escaped `key=value` line, including its line break.
 pub fn property_line(key: &str, value: &str) -> String {
     let value = value.replace('\\', r"\\").replace('\n', r"\n").replace('\r', r"\r");
     format!("{key}={value}\n")
@@ -115,7 +117,7 @@ fn is_blank(character: char) -> bool {
     matches!(character, ' ' | '\t' | '\u{c}')
 }
 
-/// An odd number of backslashes at the end: the last one escapes the line break.
+/// Whether the line ends with an odd number of backslashes, and so continues on the next line.
 pub(crate) fn ends_with_escape(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
@@ -139,7 +141,7 @@ fn property(line: usize, text: &str) -> Result<Property, String> {
     Ok(Property { line, key, value, pitfall, continued_keys: Vec::new() })
 }
 
-/// Finds the syntax of shell and YAML files in a value that still has its escapes.
+/// Returns a warning if a raw value has shell or YAML syntax, such as quotes or a trailing comment.
 fn pitfall(value: &str) -> Option<&'static str> {
     if value.contains(" #") || value.contains("\t#") || value.starts_with("# ") {
         return Some(COMMENT);
@@ -170,7 +172,7 @@ fn unescape(
             let malformed = || "\\u must be followed by four hexadecimal digits".to_string();
             let first = code_unit(characters).ok_or_else(malformed)?;
             let mut units = vec![first];
-            // A character outside the basic plane is written as two escapes.
+            // Combine a UTF-16 surrogate pair, which is written as two `\u` escapes.
             if (0xD800..0xDC00).contains(&first) {
                 let escaped = characters.next() == Some('\\') && characters.next() == Some('u');
                 let second = if escaped { code_unit(characters) } else { None };

@@ -1,4 +1,4 @@
-//! Finds settings that ask for protection and would otherwise be ignored silently.
+//! Finds security settings that would otherwise be silently ignored.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::{
     Usage, nearest, server_key, server_keys, setting,
 };
 
-/// A variable that is almost one of these keys was meant to set it.
+/// The prefixes of security keys. An environment variable that nearly matches such a key is treated
+/// as a typo.
 const SECURITY_KEY_PREFIXES: [&str; 12] = [
     "authorizer.",
     "janus.cluster.secret.",
@@ -34,8 +35,8 @@ const MECHANISM_SUFFIXES: [&str; 5] =
     ["", ".plain", ".scram-sha-256", ".scram-sha-512", ".oauthbearer"];
 
 impl Settings {
-    /// Checks the dynamic values of a broker as those of its file are checked. `names` are all of
-    /// its dynamic keys, including unknown ones.
+    /// Validates a broker's dynamic `listener.name.*` configs like its static ones. `names` are all
+    /// of its dynamic keys, including unknown ones.
     pub fn check_dynamic_listener_keys<'a>(
         &self,
         listeners: &Listeners,
@@ -58,7 +59,7 @@ impl Settings {
         loader.errors
     }
 
-    /// The warnings about dynamic values that ask for a protection which no listener has.
+    /// Warns about dynamic security settings that apply to none of the listeners.
     pub fn unprefixed_key_warnings(&self, listeners: &Listeners) -> Vec<String> {
         let mut loader = Loader::default();
         loader.settings = self.clone();
@@ -69,13 +70,15 @@ impl Settings {
 }
 
 impl Loader {
-    /// Reads the security settings in variables that name no key.
+    /// Looks for security settings in environment variables that map to no key, such as
+    /// `KAFKA_OPTS`.
     pub(crate) fn read_security_variables(&mut self, environment: &[(String, String)]) {
         for (variable, value) in environment {
             let Some(name) = variable.strip_prefix("KAFKA_") else { continue };
             let origin = Origin::Environment(variable.clone());
             let is_off = ["", "none", "plaintext"].contains(&value.to_lowercase().as_str());
-            // Kubernetes defines such variables for a service that is named kafka-tls.
+            // Skip the variables that Kubernetes defines for a service with a name such as
+            // `kafka-tls`.
             let is_service_link = name.contains("_PORT") || name.contains("_SERVICE_");
             if name == "OPTS" {
                 self.read_java_options(value, &origin);
@@ -124,7 +127,8 @@ impl Loader {
         }
     }
 
-    /// A misspelled listener or key must not leave a secured listener weaker than intended.
+    /// Rejects misspelled `listener.name.*` keys that would leave a listener less secure than
+    /// intended.
     pub(crate) fn check_listener_keys(&mut self, listeners: &Listeners) {
         let secured = || {
             listeners
@@ -169,7 +173,8 @@ impl Loader {
         self.check_unprefixed_keys(listeners);
     }
 
-    /// Why a listener does not authenticate as this key asks, and what to do.
+    /// Returns a reason and a fix if a listener does not provide the authentication that a key
+    /// requests.
     fn missing_protection(
         &self,
         value: &ListenerValue,
@@ -204,7 +209,8 @@ impl Loader {
             .then_some(("has no effect without SASL", "map the listener to SASL_SSL"))
     }
 
-    /// Only warns, because securing a running cluster sets these keys before the listeners that use them.
+    /// Warns about security keys that no listener uses. They are not errors, because securing a
+    /// running cluster sets them before adding the listeners.
     fn check_unprefixed_keys(&mut self, listeners: &Listeners) {
         let protocols = || listeners.listeners.iter().map(|it| it.security_protocol);
         let asks_for_certificate =
@@ -240,7 +246,8 @@ impl Loader {
     }
 }
 
-/// The security key that an unknown variable, given without `KAFKA_`, is close to.
+/// The security key that an unknown environment variable probably misspells. `variable` excludes
+/// the `KAFKA_` prefix.
 fn misspelled_security_key(variable: &str) -> Option<&'static Key> {
     let name = name_of_variable(variable.strip_prefix("CFG_").unwrap_or(variable));
     if server_key(&name).is_some() || name.starts_with(PREFIX) {

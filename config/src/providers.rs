@@ -17,7 +17,7 @@ const VALUE_BYTES_MAX: usize = 4 << 20;
 
 type Properties = BTreeMap<String, String>;
 
-/// A provider or a variable that cannot be used.
+/// An invalid config provider, or a `${...}` reference that cannot be resolved.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}; {suggestion}")]
 pub struct Error {
@@ -35,7 +35,7 @@ enum Provider {
     Environment(Properties),
 }
 
-/// Empty if every path is allowed.
+/// The paths that a config provider may read (`allowed.paths`). Empty allows every path.
 struct AllowedPaths(Vec<PathBuf>);
 
 impl Providers {
@@ -111,7 +111,8 @@ impl Provider {
             )
         };
         let class = get("class").and_then(|class| class.strip_prefix(PACKAGE));
-        // A misspelled restriction must not leave the provider unrestricted.
+        // Reject unknown parameters, so that a misspelled allowlist cannot leave the provider
+        // unrestricted.
         let (parameter, suggestion) = match class {
             Some("EnvVarConfigProvider") => {
                 ("param.allowlist.pattern", "did you mean param.allowlist.pattern?")

@@ -1,4 +1,4 @@
-//! The configuration of one server as a whole: what a broker or a controller cannot start without.
+//! Loads and validates the configuration that a broker or a controller needs to start.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ pub enum Role {
     Controller,
 }
 
-/// A configuration with which a server of its role can start.
+/// The validated startup configuration of a broker or a controller.
 #[derive(Clone, Debug)]
 pub struct Server {
     pub settings: Settings,
@@ -21,8 +21,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// What [`Settings::load`] reads, checked for a server of this role. All that is wrong comes
-    /// back at once.
+    /// Loads the settings as [`Settings::load`] does, and validates them for this role. Returns all
+    /// errors together.
     pub fn load(
         role: Role,
         path: &Path,
@@ -45,7 +45,8 @@ impl Server {
         }
         let mut settings = loader.finish()?;
         let mut ineffective = settings.shadowed();
-        // A file for both roles already has a warning.
+        // Warn about the other role's keys, unless `process.roles` has both, which has its own
+        // warning.
         if settings.get(setting!("process.roles")).len() < 2 {
             ineffective.extend(settings.misplaced(role));
         }
@@ -56,7 +57,7 @@ impl Server {
 }
 
 impl Loader {
-    /// Files of Kafka say whose they are.
+    /// Checks that `process.roles`, if it is set, includes this binary's role.
     fn check_role(&mut self, role: Role) {
         let key = "process.roles";
         let (mine, other) = match role {
@@ -111,7 +112,8 @@ impl Loader {
             );
             self.fail_at(voters, reason, suggestion);
         }
-        // Elsewhere one may be meant to replace the other.
+        // The ZooKeeper and raft keys conflict only if both are in the file. An override or
+        // environment variable may be meant to replace the other key.
         let in_file = |key| matches!(self.settings.source(table(key)), Source::File { .. });
         let both = in_file(zookeeper) && in_file(voters);
         if both && [zookeeper, voters].iter().all(|key| !self.names_nobody(&[key])) {
@@ -135,7 +137,7 @@ impl Loader {
         }
     }
 
-    /// Whether none of these keys has a value, nor was meant to have one.
+    /// Whether all of these keys are empty, and not because of an error that was already reported.
     fn names_nobody(&self, keys: &[&str]) -> bool {
         self.sound(keys)
             && keys.iter().all(|key| self.settings.text_by_name(key).is_none_or(str::is_empty))
@@ -166,7 +168,8 @@ impl Loader {
         }
     }
 
-    /// A server that others can reach must be able to tell who they are.
+    /// Requires a readable cluster secret, which authenticates other servers, if other hosts can
+    /// reach this one. `janus.insecure` waives the requirement.
     fn check_secret(&mut self, role: Role, listeners: Option<&Listeners>) {
         let key = setting!("janus.cluster.secret.file");
         if let Some(path) = self.settings.get(key).filter(|it| !it.is_empty()) {
@@ -183,7 +186,7 @@ impl Loader {
         else {
             return;
         };
-        // Of a broker, clients may be far away: whom it must know are the other brokers.
+        // On a broker, check only the inter-broker listener: remote clients need no cluster secret.
         let guarded = match role {
             Role::Broker => listeners.named(&listeners.inter_broker),
             Role::Controller => listeners.listeners.first(),

@@ -22,7 +22,7 @@ use crate::{
 #[derive(Clone, Default)]
 pub struct Settings {
     pub(crate) fixed: BTreeMap<&'static str, (String, Source)>,
-    /// Defaults that depend on the machine, in place of those in the table.
+    /// Machine-dependent defaults, which replace those of the key definitions.
     defaults: BTreeMap<&'static str, String>,
     dynamic_default: BTreeMap<&'static str, String>,
     dynamic_broker: BTreeMap<&'static str, String>,
@@ -30,15 +30,14 @@ pub struct Settings {
     pub(crate) listener_values: Arc<Vec<ListenerValue>>,
     pub(crate) dynamic_listener_values: Vec<ListenerValue>,
     pub(crate) warnings: Vec<String>,
-    /// What the file is called.
+    /// The name of the properties file, for error messages.
     pub(crate) file: Arc<str>,
     origins: Arc<BTreeMap<&'static str, Origin>>,
 }
 
 impl Settings {
     /// Reads `path`, then `KAFKA_*` and `KAFKA_CFG_*` variables, then `overrides` (`key=value`).
-    /// All that is wrong comes back at once. Of which role the server is does not matter;
-    /// [`crate::Server`] asks more.
+    /// Returns all errors together. [`crate::Server`] adds the checks for a broker or a controller.
     pub fn load(
         path: &Path,
         overrides: &[String],
@@ -47,17 +46,17 @@ impl Settings {
         Loader::read(path, overrides, environment)?.finish()
     }
 
-    /// The same from a text. `file` names it in errors.
+    /// Loads settings from the text of a properties file. `file` is its name in errors.
     pub fn from_text(text: &str, file: &str, overrides: &[String]) -> Result<Self, ConfigErrors> {
         Loader::parse(text, file.into(), overrides, std::iter::empty()).finish()
     }
 
-    /// Where the value of `key` stands; the file as a whole for a default.
+    /// Where `key` was set. For an unset key, this is the file without a line number.
     pub fn origin(&self, key: impl AsRef<str>) -> Origin {
         self.origins.get(key.as_ref()).cloned().unwrap_or_else(|| Origin::File(self.file.clone()))
     }
 
-    /// Something that is wrong with the value of `key`.
+    /// Builds a configuration error that points to where `key` was set.
     pub fn error(
         &self,
         key: impl AsRef<str>,
@@ -75,7 +74,7 @@ impl Settings {
         Arc::make_mut(&mut self.origins)
     }
 
-    /// What the user should hear once: keys without effect, keys set twice.
+    /// The warnings to log once at startup, such as keys that have no effect or are set twice.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -85,8 +84,8 @@ impl Settings {
         self.defaults.insert(key.into().name, value.to_string());
     }
 
-    /// These settings under the dynamic configuration of all brokers and of this one. Values that
-    /// this version does not know, or that do not apply while a server runs, are left out.
+    /// Applies the cluster-wide and per-broker dynamic configs on top of these settings. Skips
+    /// values that this version does not know or cannot update dynamically.
     pub fn with_dynamic(
         &self,
         default: &BTreeMap<String, String>,
@@ -154,7 +153,7 @@ impl Settings {
         self.listener_override(&format!("{listener}.{mechanism}"), key).is_some()
     }
 
-    /// The full name and the place of one of the [`Settings::listener_properties`].
+    /// The full name and the location of the setting that supplies a listener's `key`, for errors.
     pub fn listener_place(
         &self,
         listener: &str,
@@ -237,7 +236,7 @@ impl Settings {
         pairs.map(|(left, right)| (left.trim(), right.trim()))
     }
 
-    /// Whether somebody set the key.
+    /// Whether the key was set explicitly.
     pub fn is_set(&self, key: impl Into<&'static Key>) -> bool {
         self.source(key) != Source::Default
     }
@@ -270,7 +269,7 @@ impl Settings {
         }
     }
 
-    /// What somebody set, in order of names, with sensitive values masked: for the log.
+    /// The explicitly set keys and values for logging, sorted by name and with secrets masked.
     pub fn effective(&self) -> impl Iterator<Item = (&'static str, &str, Source)> {
         server_keys().filter(|key| self.is_set(*key)).filter_map(|key| {
             let (value, source) = self.find(key)?;
@@ -278,7 +277,7 @@ impl Settings {
         })
     }
 
-    /// Every layer in which `key` has a value, the strongest first.
+    /// The value of `key` in each source that has one, highest precedence first.
     pub(crate) fn layers(&self, key: &'static Key) -> Vec<(&str, Source)> {
         let broker =
             self.dynamic_broker.get(key.name).map(|it| (it.as_str(), Source::DynamicBroker));
@@ -300,7 +299,7 @@ impl Settings {
 pub struct DynamicSettings(Settings);
 
 impl DynamicSettings {
-    /// The current value of any key.
+    /// The effective value of a static or dynamic key.
     pub fn get<T: Value, const DYNAMIC: bool>(
         &self,
         setting: Setting<T, DYNAMIC>,
@@ -317,7 +316,7 @@ impl Deref for DynamicSettings {
     }
 }
 
-/// Without secrets.
+/// Formats the settings without revealing sensitive values.
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map()

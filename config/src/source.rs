@@ -1,6 +1,6 @@
 //! The origin of a configuration value.
 
-/// Where a value came from, the strongest first.
+/// The source of a config value. Variants are in order of precedence, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// Set for this topic while the cluster runs.
@@ -11,7 +11,7 @@ pub enum Source {
     DynamicDefault,
     /// `--override key=value`.
     Override,
-    /// A variable `KAFKA_...`.
+    /// A `KAFKA_*` environment variable.
     Environment,
     /// The file, at a line counted from 1.
     File { line: usize },
@@ -20,7 +20,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// Its code in DescribeConfigs.
+    /// The `config_source` code in a DescribeConfigs response.
     pub fn wire_id(self) -> i8 {
         match self {
             Source::DynamicTopic => 1,

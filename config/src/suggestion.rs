@@ -1,10 +1,10 @@
-//! What to write instead of a value that a key cannot have.
+//! Suggests fixes for invalid config values.
 
 use crate::key::elements;
 use crate::{Check, Key, Type};
 
 impl Key {
-    /// What to do about `value`, which [`Key::validate`] refuses.
+    /// Suggests a fix for a value that [`Key::validate`] rejects.
     pub fn suggestion(&self, value: &str) -> String {
         let value = value.trim();
         let meant = match self.kind {
@@ -40,7 +40,7 @@ impl Key {
         }
     }
 
-    /// A number with a unit, or with separators, in what this key counts.
+    /// Converts a number with a unit or digit separators to a plain number in this key's unit.
     fn number(&self, value: &str) -> Option<String> {
         let plain: String = value.chars().filter(|it| !"_, '".contains(*it)).collect();
         let end = plain.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(plain.len());
@@ -68,7 +68,7 @@ impl Key {
         self.name.split('.').any(|part| part == unit)
     }
 
-    /// The word that was mistyped.
+    /// The allowed value closest to a misspelled one. Corrects each element of a list.
     fn word(&self, value: &str) -> Option<String> {
         let (Check::OneOf(words) | Check::OneOfIgnoringCase(words)) = self.check else {
             return None;

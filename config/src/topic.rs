@@ -1,11 +1,11 @@
-//! What a topic's configuration comes to, once topic, brokers and defaults are combined.
+//! Resolves a topic's effective configuration from its overrides, broker configs and defaults.
 
 use std::collections::BTreeMap;
 
 use crate::key::{elements, parse_bool};
 use crate::{Key, Settings, Source, topic_key};
 
-/// Everything that a log needs to know of its topic's configuration.
+/// The effective topic configuration that a partition's log uses.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicSettings {
     pub segment_bytes: i32,
@@ -13,14 +13,14 @@ pub struct TopicSettings {
     pub segment_jitter_ms: i64,
     pub segment_index_bytes: i32,
     pub index_interval_bytes: i32,
-    /// -1: for ever.
+    /// `retention.ms`. -1 means no time limit.
     pub retention_ms: i64,
-    /// Negative: no limit.
+    /// `retention.bytes`. A negative value means no size limit.
     pub retention_bytes: i64,
     pub max_message_bytes: i32,
-    /// `cleanup.policy` names delete.
+    /// Whether `cleanup.policy` includes `delete`.
     pub delete: bool,
-    /// `cleanup.policy` names compact.
+    /// Whether `cleanup.policy` includes `compact`.
     pub compact: bool,
     pub delete_retention_ms: i64,
     pub min_compaction_lag_ms: i64,
@@ -37,10 +37,10 @@ pub struct TopicSettings {
     pub message_timestamp_after_max_ms: i64,
 }
 
-/// How batches are stored.
+/// The codec with which a topic stores batches (`compression.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompressionType {
-    /// As they came.
+    /// Keep the codec that the producer used.
     Producer,
     Uncompressed,
     Gzip,
@@ -49,14 +49,15 @@ pub enum CompressionType {
     Zstd,
 }
 
-/// What a record's timestamp says.
+/// Whether record timestamps are the create time or the log append time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     CreateTime,
     LogAppendTime,
 }
 
-/// A key that has a say in the value of another one, or of itself, at one level.
+/// A config synonym, as in DescribeConfigs: one candidate value of a setting, with its key and
+/// source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: &'static str,
@@ -65,9 +66,8 @@ pub struct Synonym {
 }
 
 impl TopicSettings {
-    /// Combines the configuration of a broker with what the topic overrides. An override that this
-    /// version does not know or allow falls back to the broker's value: it was checked when it was
-    /// made.
+    /// Applies a topic's overrides to the broker's defaults. Overrides were validated when they
+    /// were set, so one that this version does not accept falls back to the broker's value.
     pub fn resolve(broker: &Settings, topic: &BTreeMap<String, String>) -> Self {
         let value = |name: &str| value(broker, topic, name);
         let long = |name: &str| number(&value(name));
@@ -122,7 +122,7 @@ impl TopicSettings {
 }
 
 impl Default for TopicSettings {
-    /// The defaults of Kafka.
+    /// Kafka's default topic configuration.
     fn default() -> Self {
         Self::resolve(&Settings::default(), &BTreeMap::new())
     }
@@ -132,7 +132,7 @@ fn number(value: &str) -> i64 {
     value.parse().expect("validated when it was set")
 }
 
-/// The value of a topic's key in the topic's own units.
+/// The effective value of a topic config. A broker default is converted to the topic key's unit.
 pub(crate) fn value(broker: &Settings, topic: &BTreeMap<String, String>, name: &str) -> String {
     let key = topic_key(name).unwrap_or_else(|| panic!("'{name}' is not a key of topics"));
     if let Some(own) = topic.get(name).filter(|it| key.validate(it).is_ok()) {
@@ -144,8 +144,8 @@ pub(crate) fn value(broker: &Settings, topic: &BTreeMap<String, String>, name: &
     }
 }
 
-/// Values of a topic's key at the broker, the one that counts first. Of keys in several units only
-/// the coarsest has a default, so that the finest that somebody set wins.
+/// The broker-level values of a topic config, highest precedence first. Among keys that differ only
+/// in unit, only the coarsest has a default, so the finest one that is set wins.
 pub(crate) fn synonyms(broker: &Settings, key: &Key) -> Vec<Synonym> {
     let mut synonyms: Vec<Synonym> = Vec::new();
     for name in key.synonyms {
@@ -159,7 +159,8 @@ pub(crate) fn synonyms(broker: &Settings, key: &Key) -> Vec<Synonym> {
     synonyms
 }
 
-/// `log.retention.hours=168` is `retention.ms=604800000`.
+/// Converts a synonym's value to the unit of `key`: `log.retention.hours=168` becomes
+/// `retention.ms=604800000`.
 pub(crate) fn in_units_of(key: &Key, synonym: &str, value: &str) -> String {
     let factor = match synonym {
         _ if !key.name.ends_with(".ms") => return value.to_string(),

@@ -106,11 +106,11 @@ pub trait Value: Copy {
     fn parse(text: Option<&str>) -> Self::Parsed<'_>;
 }
 
-/// A STRING, CLASS or PASSWORD.
+/// The marker type for STRING, CLASS and PASSWORD settings.
 #[derive(Clone, Copy, Debug)]
 pub enum Text {}
 
-/// A LIST, which is empty if it is not set.
+/// The marker type for LIST settings. An unset list is empty.
 #[derive(Clone, Copy, Debug)]
 pub enum List {}
 
@@ -192,7 +192,7 @@ pub const fn find(name: &str) -> &'static Key {
     panic!("no server key has this name; see config/src/keys");
 }
 
-/// `==` is not available at compile time.
+/// Compares byte slices in a const context, where `==` is not available.
 const fn is_equal(mut left: &[u8], mut right: &[u8]) -> bool {
     while let ([a, left_rest @ ..], [b, right_rest @ ..]) = (left, right) {
         if *a != *b {

@@ -1,4 +1,4 @@
-//! What an environment variable means to a server.
+//! Maps `KAFKA_*` environment variables to config keys.
 
 use crate::listener_keys::PREFIX;
 use crate::providers::is_provider_key;
@@ -21,16 +21,16 @@ pub(crate) const IMAGE_VARIABLES: [(&str, &str); 12] = [
     ("ZOOKEEPER_USER", "janus.zookeeper.sasl.jaas.config"),
 ];
 
-/// The meaning of a variable's name.
+/// The classification of an environment variable by its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Variable {
-    /// It sets this key.
+    /// The variable sets this config key.
     Key(String),
-    /// It was probably meant to set a key. The text is the warning.
+    /// The variable looks like a misspelled config key. The text is the warning to log.
     Misspelled(String),
     /// A security setting that only the start scripts of container images translate.
     OfImage,
-    /// It belongs to another program.
+    /// The variable is not a Janus setting, and is ignored.
     Unrelated,
 }
 
@@ -46,14 +46,16 @@ impl Variable {
         }
         match nearest(&name, server_keys()) {
             Some(key) => Self::Misspelled(format!("unknown key '{name}'; did you mean {key}?")),
-            // No other program uses this prefix.
+            // Always warn about an unknown `KAFKA_CFG_*` variable: no other program uses that
+            // prefix.
             None if rest.starts_with("CFG_") => Self::Misspelled(format!("unknown key '{name}'")),
             None => Self::Unrelated,
         }
     }
 }
 
-/// `LOG_DIRS` is `log.dirs`; `__` stands for `_`, and `___` for `-`.
+/// Converts an environment variable's name to a key: `LOG_DIRS` becomes `log.dirs`, `__` becomes
+/// `_`, and `___` becomes `-`.
 pub(crate) fn name_of_variable(rest: &str) -> String {
     let name = rest.to_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".");
     name.replace('\0', "_")

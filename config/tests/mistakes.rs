@@ -1,13 +1,12 @@
-//! A wrong configuration is refused with file, line, reason and what to do: one row a kind.
+//! Tests that an invalid configuration is rejected with a file, line, reason and suggested fix.
 //!
-//! Each row makes one mistake in a file that is right otherwise. It must be the only thing that is
-//! reported: a mistake has no echo.
+//! Each case puts one error into an otherwise valid file. No follow-up errors may be reported.
 
 use std::path::Path;
 
 use config::{Origin, Role, Server};
 
-/// Right for a broker; line 5 is free.
+/// A valid broker configuration. Test cases can use line 5 for an extra setting.
 const BROKER: [&str; 5] = [
     "node.id=1",
     "listeners=PLAINTEXT://127.0.0.1:9092",
@@ -16,7 +15,7 @@ const BROKER: [&str; 5] = [
     "",
 ];
 
-/// Right for a controller; line 5 is free.
+/// A valid controller configuration. Test cases can use line 5 for an extra setting.
 const CONTROLLER: [&str; 5] = [
     "node.id=101",
     "listeners=CONTROLLER://127.0.0.1:9093",
@@ -28,10 +27,10 @@ const CONTROLLER: [&str; 5] = [
 struct Mistake {
     kind: &'static str,
     role: Role,
-    /// The line, from 1, in whose place the text stands.
+    /// The line of the valid file that this case replaces, starting at 1.
     line: usize,
     text: &'static str,
-    /// The line that is named; 0 where something is missing, which has none.
+    /// The line number expected in the error. 0 for a missing key, which has no line.
     named: usize,
     reason: &'static str,
     suggestion: &'static str,
@@ -53,7 +52,7 @@ macro_rules! mistakes {
 }
 
 mistakes! {
-    // What the lines say.
+    // Syntax errors and unknown keys.
     "an unknown key": Broker 5 "zzzzzz=1"
         => 5 "unknown key 'zzzzzz'"; "remove it, or see docs/reference/configuration.md"
     "a mistyped key": Broker 5 "log.retentoin.ms=1"
@@ -74,7 +73,7 @@ mistakes! {
         => 5 "makes the line of 'ssl.key.password' part of this value"; "remove the backslash"
     "no key": Broker 5 "=1"
         => 5 "missing key before the separator"; "use the form key=value"
-    // What single values are.
+    // Invalid values of single keys.
     "not a number": Broker 5 "num.partitions=many"
         => 5 "many for configuration num.partitions: Not a number of type INT";
         "valid range: at least 1; the default is 1"
@@ -105,7 +104,7 @@ mistakes! {
         "use log.cleanup.policy=compact"
     "a word that is none of the choice": Controller 5 "janus.log.format=xml"
         => 5 "janus.log.format: String must be one of"; "valid values: text, json"
-    // Who this server is.
+    // Errors in the server's identity.
     "no node.id": Broker 1 ""
         => 0 "node.id is not set"; "such as node.id=1"
     "a negative node.id": Broker 1 "node.id=-1"
@@ -124,7 +123,7 @@ mistakes! {
         => 2 "listeners: no listener is named CONTROLLER"; "run janus-broker if this file"
     "a role that does not exist": Broker 5 "process.roles=brokr"
         => 5 "process.roles: String must be one of"; "use process.roles=broker"
-    // Who the others are, and which mode this is.
+    // Errors in the controller addresses and the choice of metadata mode.
     "no controllers": Broker 4 ""
         => 0 "controller.quorum.bootstrap.servers is not set"; "janus-controller processes"
     "an ensemble instead of controllers": Broker 4 "zookeeper.connect=127.0.0.1:2181"
@@ -148,7 +147,7 @@ mistakes! {
         => 5 "'1:proxy:9092' is not in the form ID=HOST:PORT"; "101=localhost:9093"
     "a bad map of the ensemble": Controller 5 "janus.zookeeper.address.map=zk1=proxy:1"
         => 5 "'zk1=proxy:1' is not in the form HOST:PORT=HOST:PORT"; "zk1:2181=localhost:12181"
-    // Listeners.
+    // Invalid listener settings.
     "a listener without a name": Broker 2 "listeners=127.0.0.1:9092"
         => 2 "listeners: '127.0.0.1:9092' is not in the form NAME://host:port"; "PLAINTEXT://localhost:9092"
     "a listener without a port": Broker 2 "listeners=PLAINTEXT://127.0.0.1"
@@ -182,19 +181,19 @@ mistakes! {
     "two listeners for a controller": Controller 2
         "listeners=CONTROLLER://127.0.0.1:1,B://127.0.0.1:2\ncontroller.listener.names=CONTROLLER,B"
         => 2 "listeners: a controller must have exactly one listener, found 2"; "keep only one of CONTROLLER, B"
-    // Secrets.
+    // Errors in the cluster secret.
     "an open door without a secret": Controller 2 "listeners=CONTROLLER://:9093"
         => 2 "is reachable from other hosts, but no cluster secret is configured";
         "set janus.cluster.secret.file"
     "a secret that cannot be read": Broker 5 "janus.cluster.secret.file=/nonexistent/secret"
         => 5 "janus.cluster.secret.file: cannot read the cluster secret /nonexistent/secret";
         "head -c 32 /dev/urandom"
-    // What Kafka has and Janus has not.
+    // Kafka features that Janus does not support.
     "protection that Janus does not give": Broker 5 "authorizer.class.name=a.b.StandardAuthorizer"
         => 5 "cannot load the Java class a.b.StandardAuthorizer"; "set authorizer.class.name=org.apache"
     "an authorizer without a cluster secret": Broker 5 "authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
         => 5 "authorizer.class.name requires a cluster secret"; "set janus.cluster.secret.file"
-    // What does not fit together.
+    // Settings that conflict with each other.
     "a session that is too short": Controller 5 "broker.session.timeout.ms=2000"
         => 5 "broker.session.timeout.ms (2000) must be greater than broker.heartbeat.interval.ms";
         "at least four heartbeat intervals"
@@ -206,7 +205,7 @@ mistakes! {
     "more in-sync replicas than replicas": Broker 5
         "default.replication.factor=2\nmin.insync.replicas=3"
         => 6 "min.insync.replicas (3) exceeds default.replication.factor (2)"; "decrease min.insync"
-    // Directories.
+    // Invalid log directories.
     "no directory": Broker 3 "log.dirs=,"
         => 3 "log.dirs is empty"; "log.dirs=/var/lib/janus"
     "a directory twice": Broker 3 "log.dirs=/a,/b,/a"

@@ -1,4 +1,4 @@
-//! Loading a server's file: precedence, and errors that say where and what to do.
+//! Tests of loading `server.properties`: precedence, error locations and suggested fixes.
 
 use config::{Scope, Settings, Source, Usage, server_keys, setting, topic_keys};
 

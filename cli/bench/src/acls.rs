@@ -9,12 +9,12 @@ use kafka::messages::create_acls::AclCreation;
 pub(crate) const COUNT: usize = 10_000;
 const PER_REQUEST: usize = 1_000;
 
-/// Only the servers are super users, so the load is checked against the ACLs. No ACL names the cluster resource,
-/// which lets the benchmark create them.
+/// The authorizer settings of a secured cluster. Only the servers are super users, so the load is
+/// checked against the ACLs. No ACL names the cluster resource, so the benchmark may create ACLs.
 pub const SECURE_SETTINGS: [(&str, &str); 2] =
     [("super.users", "User:broker;User:CN=localhost"), ("allow.everyone.if.no.acl.found", "true")];
 
-// Codes of the Kafka protocol.
+// The resource type, pattern type, operation and permission codes of CreateAcls.
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;

@@ -19,7 +19,7 @@ const COPY_BYTES: usize = 64 << 20;
 const FRESH_BYTES: usize = 512 << 20;
 const PAGE_BYTES: usize = 4096;
 
-/// The largest relative difference at which two calibrations still count as equal.
+/// The largest relative change in the machine's measured speed that still counts as stable.
 const MOVED_MAX: f64 = 0.15;
 
 /// Calibration results: medians, except for the mean of `fresh_page_us`.
@@ -29,7 +29,7 @@ pub struct Calibration {
     pub fdatasync_us: f64,
     /// A 128-byte round trip between two threads.
     pub loopback_round_trip_us: f64,
-    /// Copies of 64 MiB, more than the caches hold.
+    /// The memory bandwidth when copying 64 MiB, which is more than the CPU caches hold.
     pub memcpy_gb_per_s: f64,
     /// The first write to a 4 KiB page. It is slow on a VM that returns free memory to its host, and every page
     /// appended to a log has the same cost.
@@ -37,7 +37,8 @@ pub struct Calibration {
 }
 
 impl Calibration {
-    /// Measures for some seconds. `folder` is on the disk where the clusters keep their data.
+    /// Measures the machine, which takes a few seconds. `folder` must be on the clusters' data
+    /// disk.
     pub(crate) fn take(folder: &Path) -> Result<Self> {
         Ok(Self {
             fdatasync_us: fdatasync_us(folder).context("cannot measure fdatasync")?,

@@ -26,7 +26,7 @@ pub trait Cluster: Send {
     /// Settings that differ from the defaults, as `key=value`.
     fn settings(&self) -> Vec<String>;
 
-    /// For the scenarios that only Janus runs.
+    /// Gives access to the extra controls that Janus-only scenarios need. `None` for Apache Kafka.
     fn as_adjustable(&mut self) -> Option<&mut dyn Adjustable> {
         None
     }
@@ -41,10 +41,10 @@ pub trait Cluster: Send {
     /// the settings that this adds.
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>>;
 
-    /// `HOST:PORT,...` of its brokers. Known once it was launched.
+    /// The cluster's bootstrap servers. Available after it has been launched.
     fn bootstrap(&self) -> Result<Bootstrap>;
 
-    /// Every process that belongs to it.
+    /// The cluster's server processes.
     fn servers(&self) -> Result<Vec<Server>>;
 
     /// Sends SIGSTOP to all servers.

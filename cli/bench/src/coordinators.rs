@@ -1,4 +1,5 @@
-//! Plain requests to the coordinators of many groups or transactional ids. A client library needs one instance for each.
+//! Sends raw requests to the coordinators of many groups or transactional ids. A client library
+//! would need one client instance for each.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -15,7 +16,7 @@ use crate::probe::first_broker;
 pub(crate) const GROUP: i8 = 0;
 pub(crate) const TRANSACTION: i8 = 1;
 
-/// How many of these clients a scenario uses at once.
+/// The number of concurrent clients that send requests to the coordinators.
 pub(crate) const CLIENTS: usize = 16;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -36,7 +37,8 @@ impl Coordinators {
         Ok(Self { key_type, bootstrap, credentials, connections: BTreeMap::new() })
     }
 
-    /// Retries while `code` of the response is a retriable error.
+    /// Sends `request` to the coordinator of `key`, and retries after retriable errors. `code`
+    /// extracts the error code from the response.
     pub(crate) async fn call<R: Request>(
         &mut self,
         key: &Str,
@@ -56,7 +58,7 @@ impl Coordinators {
         }
     }
 
-    /// The inner error is the code of the response.
+    /// Returns a connection to the coordinator of `key`, or FindCoordinator's error code.
     async fn find(&mut self, key: &Str) -> Result<Result<&mut Connection, i16>> {
         let find = FindCoordinatorRequest {
             key_type: self.key_type,

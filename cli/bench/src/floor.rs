@@ -47,7 +47,8 @@ fn measure(batches: usize) -> io::Result<f64> {
     })
 }
 
-/// Returns the CPU time of this thread, without the removal of the files.
+/// Reads batches from a socket, appends them to `log` and forwards them to `to`. Returns the
+/// thread's CPU seconds, excluding the deletion of the files.
 fn relay(
     batches: usize,
     mut from: TcpStream,

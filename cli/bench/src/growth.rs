@@ -18,10 +18,10 @@ use crate::probe::{self, Topic};
 use crate::scenario::{Dimension, Metric, Scenario};
 use crate::workload::{Measured, Sizes, load_of};
 
-/// Linear growth, and a quarter more for noise.
+/// The largest allowed cost ratio for a tenfold size: linear growth, plus 25 % for noise.
 const GROWTH_MAX: f64 = 12.5;
 const REQUESTS_PER_CONNECTION: usize = 10;
-/// Less than two batches of one record.
+/// A segment size too small for two single-record batches, so that each batch rolls a segment.
 const ONE_BATCH_PER_SEGMENT: &[(&str, &str)] = &[("internal.segment.bytes", "200")];
 
 pub(crate) async fn measure(
@@ -65,7 +65,7 @@ async fn cost(
     };
     let topic = load.create_topic(&bootstrap).await?;
     if dimension == Dimension::Groups {
-        // Creates and loads the offsets topic.
+        // Create some groups first, so that creating and loading the offsets topic is not measured.
         create_groups(&bootstrap, &topic, 0..100).await?;
     }
     let (before_mb, _) = memory_mb(&servers)?;
@@ -107,7 +107,7 @@ async fn connect(bootstrap: &Bootstrap, count: u32) -> Result<Vec<Connection>> {
     Ok(connections)
 }
 
-/// Each group commits an offset and gets a member.
+/// Creates consumer groups, each with one committed offset and one member.
 async fn create_groups(bootstrap: &Bootstrap, topic: &Topic, numbers: Range<u32>) -> Result<()> {
     let name = Str::from(topic.name().to_owned());
     let described = probe::describe(bootstrap, topic.name()).await?;

@@ -19,7 +19,7 @@ use crate::probe::{self, Topic};
 use crate::scenario::Metric;
 use crate::workload::Measured;
 
-/// What the manual recommends for a write gap below one second.
+/// The timeouts that the manual recommends to keep a write outage below one second.
 pub(crate) const SETTINGS: [(&str, &str); 2] =
     [("broker.session.timeout.ms", "800"), ("broker.heartbeat.interval.ms", "50")];
 
@@ -59,7 +59,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// The longest time between two acknowledgements, up to the first one after `until`.
+    /// Produces until the first acknowledgement after `until`, and returns the longest time between
+    /// two acknowledgements.
     async fn longest_gap(&self, until: Instant) -> Result<Duration> {
         let (mut last, mut longest, mut leader) = (Instant::now(), Duration::ZERO, None);
         while last < until {

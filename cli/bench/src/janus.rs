@@ -1,4 +1,5 @@
-//! Janus in one of its modes, as `janus up` makes it but with Kafka's defaults.
+//! The Janus cluster to benchmark, in ZooKeeper or raft mode. It is created as by `janus up`, but
+//! with Kafka's default settings.
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
@@ -11,7 +12,7 @@ use crate::cluster::{Adjustable, Cluster, Server, temporary_folder};
 use crate::machine::Machine;
 use crate::probe;
 
-/// What `janus up` sets differently for a cluster on one machine, set back to Kafka's defaults.
+/// Kafka's defaults for the settings that `janus up` tunes for a single-machine cluster.
 pub const KAFKAS_DEFAULTS: [(&str, &str); 6] = [
     ("broker.session.timeout.ms", "9000"),
     ("broker.heartbeat.interval.ms", "2000"),
@@ -34,12 +35,13 @@ pub struct Janus {
 }
 
 impl Janus {
-    /// `settings` override Kafka's defaults.
+    /// Configures a cluster without starting it. `settings` override Kafka's defaults.
     pub fn new(mode: Mode, settings: &[(String, String)]) -> Result<Self> {
         let folder = temporary_folder()?;
         let defaults = KAFKAS_DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
-        // A broker's own default. `janus up` would divide the cores among the brokers.
+        // Use the broker's default of one network thread per core. `janus up` would divide the
+        // cores among the brokers.
         let threads = ("num.network.threads".to_owned(), Machine::this().cores.to_string());
         let settings =
             defaults.into_iter().chain([threads]).chain(settings.iter().cloned()).collect();
@@ -93,7 +95,8 @@ impl Cluster for Janus {
     }
 
     async fn prepare(&mut self) -> Result<()> {
-        // Formatting is left to the launch, so that it counts towards the startup time.
+        // Only remove the old cluster. `launch` formats the storage, so that it counts as startup
+        // time.
         self.stop().await
     }
 

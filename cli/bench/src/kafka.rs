@@ -1,4 +1,4 @@
-//! Apache Kafka as a peer: three brokers with three controllers or three ZooKeepers.
+//! The Apache Kafka cluster to compare with: three brokers, and three controllers or ZooKeepers.
 
 use std::fs;
 
@@ -65,7 +65,7 @@ impl Cluster for Kafka {
             ("socket.send.buffer.bytes", -1),
             ("socket.receive.buffer.bytes", -1),
             ("replica.socket.receive.buffer.bytes", -1),
-            // Otherwise deleted topics are written back during later measurements.
+            // Delete segments promptly, or the kernel would flush them during later measurements.
             ("log.segment.delete.delay.ms", 1000),
         ];
         let mut tuned = Vec::from(tuned.map(|(key, value)| (key.to_owned(), value.to_string())));

@@ -46,12 +46,12 @@ impl fmt::Display for Machine {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usage {
     pub wall_s: f64,
-    /// Brokers and controllers.
+    /// The CPU time of brokers and controllers.
     pub servers_s: f64,
     pub zookeeper_s: f64,
-    /// This process, which generates the load.
+    /// The CPU time of this process, which generates the load.
     pub client_s: f64,
-    /// All other processes. It should be close to zero.
+    /// The CPU time of all unrelated processes. It should be close to zero.
     pub others_s: f64,
 }
 

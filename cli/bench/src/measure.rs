@@ -1,4 +1,4 @@
-//! The measurements: what each scenario does with a cluster, and the figures that it takes.
+//! Runs each benchmark scenario against a cluster and computes its metrics.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ pub(crate) async fn measure(
     }
 }
 
-/// A short load, for a cluster that was warm before it was paused.
+/// Runs a short load to warm a cluster up again after it was paused.
 pub(crate) async fn wake_up(cluster: &mut dyn Cluster) -> Result<()> {
     let scenario = Scenario::Throughput(Compression::Plain);
     measure(scenario, cluster, Sizes::WAKE_UP).await?;

@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 
-/// Replication factor 3, plus one copy for client and socket buffers.
+/// The memory to pre-fault per produced byte: three replicas, plus client and socket buffers.
 pub(crate) const BYTES_PER_SENT_BYTE: u64 = 4;
 const BYTES_MAX: u64 = 4 << 30;
 const STEP_BYTES: u64 = 8 << 20;

@@ -58,7 +58,7 @@ type Admin = AdminClient<DefaultClientContext>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Afterwards {
     Delete,
-    /// For when deleting files would distort the next measurement.
+    /// Keep the topic, because deleting its files would distort the next measurement.
     Keep,
 }
 
@@ -183,7 +183,7 @@ pub(crate) async fn describe(bootstrap: &Bootstrap, topic: &str) -> Result<Metad
         .await?)
 }
 
-/// A load that only needs to be delivered.
+/// The parameters of a minimal load, which only checks that the partitions accept a record.
 pub(crate) fn one_record(partitions: i32) -> Load {
     Load {
         value_bytes: 100,
@@ -204,11 +204,11 @@ pub(crate) fn one_record(partitions: i32) -> Load {
 pub(crate) struct ColdStart {
     /// The time until all replicas have acknowledged the first record of a new topic.
     pub wall_s: f64,
-    /// CPU of brokers and controllers until then.
+    /// The CPU time of brokers and controllers up to the first acknowledged record.
     pub servers_s: f64,
 }
 
-/// Starts a prepared cluster.
+/// Starts a cluster, and measures the wall time and CPU time until it acknowledges a record.
 pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
     let begin = Instant::now();
     cluster.launch().await?;
@@ -230,7 +230,7 @@ pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
     Ok(ColdStart { wall_s, servers_s: cpu_of_life_s(&cluster.servers()?)? })
 }
 
-/// A producer that has its id, and has sent a record that all replicas have acknowledged.
+/// Creates a producer and warms it up: it gets a producer ID and delivers one record.
 fn producer_with_a_record(
     bootstrap: &Bootstrap,
     topic: &str,

@@ -27,9 +27,9 @@ pub struct Report {
     pub turns: u32,
     /// The warm-up time of each cluster.
     pub warm_up_s: Vec<u64>,
-    /// Before the run and after it.
+    /// The machine's raw disk, network and memory speed, before and after the run.
     pub calibration: Vec<Calibration>,
-    /// In the order in which they were measured.
+    /// One row for each metric of each scenario.
     pub rows: Vec<Row>,
     /// Failed measurements, which are excluded from the results.
     pub failures: Vec<Failure>,
@@ -64,7 +64,7 @@ pub struct Row {
     pub better: Better,
     /// Janus's value in each round; `None` where the measurement failed.
     pub janus: Vec<Option<f64>>,
-    /// The peer's value in each round.
+    /// The comparison cluster's value in each round.
     pub peer: Vec<Option<f64>>,
     /// The median over the rounds of how many times better Janus is.
     pub ratio: Option<f64>,
@@ -72,9 +72,9 @@ pub struct Row {
     pub spread: Option<(f64, f64)>,
     /// The target: the minimum ratio that passes.
     pub mark: Option<f64>,
-    /// The worst absolute value of Janus that passes, in a row without a target ratio.
+    /// An absolute target for Janus's value, for a metric that has no target ratio.
     pub limit: Option<f64>,
-    /// Whether the row passes.
+    /// Whether the metric meets its target, if it has one.
     pub pass: Option<bool>,
 }
 

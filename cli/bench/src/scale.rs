@@ -19,7 +19,7 @@ const TOPICS: i32 = 100;
 const REPLICATION_FACTOR: i16 = 2;
 /// The broker that is killed.
 const KILLED: ServerId = ServerId { role: Role::Broker, id: 2 };
-/// How often it is killed.
+/// How many times the broker is killed.
 const KILLS: usize = 3;
 /// The idle time before the CPU measurement, and the length of that measurement.
 const REST: Duration = Duration::from_secs(15);
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) struct Scale {
     mode: Mode,
     partitions: i32,
-    /// From the first request until every partition has a leader.
+    /// The time from the first CreateTopics request until every partition has a leader.
     created_s: f64,
     /// The idle memory of all servers, including ZooKeeper.
     memory_mb: f64,
@@ -47,7 +47,8 @@ pub(crate) struct Scale {
     /// The time from killing a broker until the others report a live leader for every partition. The median of
     /// [`KILLS`] runs.
     new_leaders_s: f64,
-    /// From the start of that broker until every ISR is full: the median of [`KILLS`].
+    /// The time from restarting the killed broker until every ISR is full. The median of [`KILLS`]
+    /// runs.
     full_isrs_s: f64,
     /// How long metadata changes were frozen during the switch to the other mode, and during the switch back.
     freezes_ms: [i64; 2],
@@ -139,7 +140,8 @@ async fn measure(
 
     let (mut new_leaders_s, mut full_isrs_s) = (Vec::new(), Vec::new());
     for _ in 0..KILLS {
-        // A restarted broker leads no partitions, so killing it again would cause no failover.
+        // Move leadership back to the restarted broker, or killing it again would cause no
+        // failover.
         for number in 0..TOPICS {
             client.elect_preferred_leaders(Some(&[topic(number)])).await?;
         }

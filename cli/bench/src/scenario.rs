@@ -37,7 +37,7 @@ pub enum Replay {
     Throughput,
     /// One record in every request.
     Requests,
-    /// The same on three brokers, with one replica and with three.
+    /// One record per request on three brokers, comparing replication factors 1 and 3.
     Replication,
 }
 
@@ -46,7 +46,7 @@ impl Replay {
         if self == Self::Replication { 3 } else { 1 }
     }
 
-    /// The name, and what is measured.
+    /// The workload's name and a description of what it measures.
     fn label(self) -> (&'static str, &'static str) {
         match self {
             Self::CatchUp => ("catch-up", "throughput of reads from the page cache"),
@@ -79,15 +79,15 @@ pub enum Scenario {
     CatchUp,
     /// Like [`Self::Throughput`], with a sync before every acknowledgement.
     FlushThroughput,
-    /// A new cluster with slow syncs, a topic that waits for them, and one that does not.
+    /// Slow fsyncs, with one topic that syncs before each acknowledgement and one that does not.
     FlushSlowDisk,
     /// Records at a fixed rate, while the kernel writes back a bulk load.
     AfterBulkLoad,
-    /// A new cluster in which a broker hangs.
+    /// The write outage after a broker gets SIGSTOP.
     Hang,
-    /// Two new clusters that differ tenfold in one dimension.
+    /// The resource cost of ten times as many connections, groups or segments.
     Growth(Dimension),
-    /// A producer that commits every 100 ms, next to an idempotent one.
+    /// The throughput of a producer that commits every 100 ms, compared with an idempotent one.
     TransactionThroughput,
     /// One record in every transaction.
     TransactionRate,
@@ -95,12 +95,12 @@ pub enum Scenario {
     TransactionalIds,
     /// A topic of 1,000 partitions.
     Partitions,
-    /// Servers on their own cores, and a client that takes almost no CPU time.
+    /// Pre-encoded requests, which cost the client almost no CPU time. Servers get their own cores.
     Replay(Replay),
 }
 
 impl Scenario {
-    /// All, in the order of the report.
+    /// All scenarios, in report order.
     pub const ALL: [Self; 27] = [
         Self::ColdStart,
         Self::Idle,
@@ -144,12 +144,13 @@ impl Scenario {
             && !self.needs_new_cluster()
     }
 
-    /// Whether it starts a cluster of its own, and stops it.
+    /// Whether the scenario starts and stops its own cluster.
     pub(crate) fn needs_new_cluster(self) -> bool {
         matches!(self, Self::ColdStart | Self::TransactionalIds) || self.is_janus_only()
     }
 
-    /// Whether its targets are absolute. A new JVM would not be warm, so Kafka does not run it.
+    /// Whether only Janus runs the scenario, against absolute targets. Kafka is left out because
+    /// its newly started JVM would not be warm.
     pub(crate) fn is_janus_only(self) -> bool {
         matches!(self, Self::FlushSlowDisk | Self::Hang | Self::Growth(_))
     }
@@ -265,17 +266,17 @@ impl fmt::Display for Dimension {
 pub enum Marks {
     /// Against Apache Kafka: Janus must be better by each metric's factor.
     Kafka,
-    /// One mode of Janus against the other: the data plane is the same within 5 %.
+    /// Raft mode against ZooKeeper mode: data plane metrics must agree within 5 %.
     Modes,
     /// No targets.
     None,
 }
 
-/// Which direction is better.
+/// Whether lower or higher values of a metric are better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Better {
-    /// Costs: seconds, bytes.
+    /// Lower is better, as for time and memory.
     Lower,
     /// Throughput, such as records per second.
     Higher,
@@ -287,10 +288,10 @@ pub(crate) struct Metric {
     pub name: &'static str,
     pub unit: &'static str,
     pub better: Better,
-    /// How many times better than Kafka it has to be.
+    /// The factor by which Janus must beat Kafka on this metric.
     times_better: Option<f64>,
     data_plane: bool,
-    /// The worst figure of Janus that passes.
+    /// An absolute target: the worst value with which Janus passes.
     limit: Option<f64>,
 }
 

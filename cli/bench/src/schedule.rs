@@ -47,7 +47,7 @@ pub struct Options {
     pub scenarios: Vec<Scenario>,
     /// The number of rounds per scenario and cluster.
     pub turns: u32,
-    /// The peer's warm-up time, in seconds.
+    /// The comparison cluster's warm-up time, in seconds.
     pub warm_up_s: u64,
     /// Janus's warm-up time, in seconds.
     pub janus_warm_up_s: u64,
@@ -57,7 +57,7 @@ pub struct Options {
     pub marks: Marks,
 }
 
-/// One of the clusters.
+/// One of the clusters being benchmarked.
 struct Subject<'a> {
     side: Side,
     cluster: &'a mut dyn Cluster,
@@ -84,7 +84,7 @@ pub async fn run(
     tell: &(dyn Fn(&str) + Sync),
 ) -> Result<Report> {
     let date = jiff::ZonedDateTime::now().strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
-    // Read the commit first, because the tree may be edited during the run.
+    // Read the git commit first, because the source tree may be edited during the run.
     let commit = commit();
     let temporary = std::env::temp_dir();
     let before = Calibration::take(&temporary)?;

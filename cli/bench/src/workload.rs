@@ -32,9 +32,9 @@ pub(crate) struct Sizes {
     pub measures_floor: bool,
     pub partitions: i32,
     pub transactional_ids: usize,
-    /// The larger count of a growth scenario.
+    /// The number of connections, groups or segments in the larger run of a growth scenario.
     pub growth: u32,
-    /// Whether to delete the loads' topics and, in the next field, the topic with many partitions.
+    /// Whether to delete each load's topic after the measurement.
     pub afterwards: Afterwards,
     pub partitions_afterwards: Afterwards,
 }
@@ -54,7 +54,8 @@ impl Sizes {
         transactional_ids: 100_000,
         growth: 10_000,
         afterwards: Afterwards::Delete,
-        // Deleting it would slow down file creation in the next round; see `schedule`.
+        // Keep the topic: deleting its many files would slow down file creation in the next round
+        // (see `schedule`).
         partitions_afterwards: Afterwards::Keep,
     };
 
@@ -74,7 +75,7 @@ impl Sizes {
         partitions_afterwards: Afterwards::Keep,
     };
 
-    /// A short load for a cluster that was warm before it was paused.
+    /// The sizes of the short load that warms a cluster up again after a pause.
     pub(crate) const WAKE_UP: Self = Self {
         throughput_records: 200_000,
         seconds_max: 5,
@@ -83,7 +84,7 @@ impl Sizes {
         ..Self::QUICK
     };
 
-    /// A load of a warm-up.
+    /// The sizes of a warm-up load.
     pub(crate) fn warm_up(seconds: u64) -> Self {
         Self {
             throughput_records: u64::MAX,
@@ -116,7 +117,7 @@ impl Measured {
     }
 }
 
-/// The scenario's load, if it consists of one.
+/// The produce and consume workload of a scenario. `None` if it is not a single such load.
 pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
     let flat_out = Load {
         value_bytes: 1024,

@@ -17,8 +17,8 @@ use crate::experiment::Disk;
 const SYNCED: &str = "user.synced";
 /// The size of a batch's base offset and length fields. The batch length excludes both.
 const BATCH_PREFIX_BYTES: u64 = 12;
-/// The position from which corruption of a batch is detected. Offset, length and leader epoch come
-/// before it.
+/// The first byte of a batch at which a broker detects corruption. The base offset, length and
+/// leader epoch come before it.
 const PROTECTED_FROM: u64 = 16;
 
 /// Sets or clears a disk's fault.

@@ -29,7 +29,7 @@ pub enum ReadEnd {
     Complete,
     /// Some partitions were not read to the end before the timeout.
     Partial {
-        /// Partition ids.
+        /// The partitions that were not read to the end.
         partitions: Vec<i32>,
         /// The client's last error, if it reported one.
         last_error: Option<String>,

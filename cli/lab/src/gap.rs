@@ -164,7 +164,8 @@ impl Gaps {
         self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(u64::MAX));
     }
 
-    /// The fault is in effect. A partition's outage ends when it acknowledges a later record.
+    /// Notes that the fault has taken effect. Each partition's outage ends when it acknowledges a
+    /// record scheduled from now on.
     pub(crate) fn close_outage(&mut self, now_us: u64) {
         self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(now_us));
     }
@@ -278,7 +279,7 @@ mod tests {
         phases.into_iter().map(|phase| (phase.name, phase.gap_ms, phase.recovered)).collect()
     }
 
-    /// One record every 10 ms, acknowledged after 2 ms, except in the outage.
+    /// Simulates a record every 10 ms, each acknowledged after 2 ms except during the outage.
     fn run(outage_ms: std::ops::Range<u64>, mark_ms: u64) -> Gaps {
         let mut gaps = Gaps::new(2);
         let mut waiting = Vec::new();

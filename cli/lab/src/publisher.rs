@@ -138,7 +138,7 @@ impl ClientContext for Deliveries {
     fn error(&self, _: KafkaError, reason: &str) {
         let mut errors = lock(&self.errors);
         if errors.len() < ERRORS_MAX {
-            // The rest of the message has timings, which would make every repetition unique.
+            // Strip the timings from the message, so that repeated errors have the same text.
             let reason = reason.split(" (after ").next().unwrap_or(reason);
             errors.push((self.clock.now_us(), format!("reported: {reason}")));
         }

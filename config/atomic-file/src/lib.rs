@@ -18,8 +18,8 @@ pub fn write_private(path: &Path, contents: &[u8]) -> io::Result<()> {
     replace(path, contents, 0o600)
 }
 
-/// Replaces a file atomically, but not durably. For a signal to a running process, which a sync
-/// would delay.
+/// Replaces a file atomically, without an fsync. Use it for files that notify a running process,
+/// where a sync would only add delay.
 pub fn write_unsynced(path: &Path, contents: &[u8]) -> io::Result<()> {
     let temporary = temporary_path(path);
     fs::write(&temporary, contents)?;
@@ -39,7 +39,7 @@ fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
     let mut file = create(&temporary, mode)?;
     let synced = file.write_all(contents).and_then(|()| file.sync_all());
     synced.and_then(|()| commit(&temporary, path)).inspect_err(|_| {
-        // Free the space, because the disk may be full.
+        // Remove the temporary file after a failure, because the disk may be full.
         fs::remove_file(&temporary).ok();
     })
 }

@@ -1,4 +1,4 @@
-//! Tiered storage and share groups, which Janus does not have.
+//! Config keys for tiered storage and share groups, which Janus does not implement.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! Authorization, and the protection of stored credentials.
+//! Config keys for authorization and for protecting stored credentials.
 
 use crate::key::table;
 

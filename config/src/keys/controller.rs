@@ -1,4 +1,4 @@
-//! The controllers: the raft quorum, and the ZooKeeper ensemble.
+//! Config keys for the controllers, the raft quorum and ZooKeeper.
 
 use crate::key::table;
 

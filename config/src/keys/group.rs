@@ -1,4 +1,4 @@
-//! Consumer groups and their offsets.
+//! Config keys for consumer groups and their offsets.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! Janus's own keys.
+//! Config keys that exist only in Janus.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! How partitions are stored, kept, flushed and cleaned. Most are the defaults of topic keys.
+//! Config keys for log storage, retention, flushing and cleaning. Most are topic config defaults.
 
 use crate::key::table;
 

@@ -19,7 +19,7 @@ mod transaction;
 
 use crate::key::Key;
 
-/// The keys of servers in sections, as the documentation shows them.
+/// The broker and controller config keys, grouped by documentation section.
 pub const SERVER: &[(&str, &[Key])] = &[
     ("Server", server::KEYS),
     ("Network", network::KEYS),
@@ -35,7 +35,7 @@ pub const SERVER: &[(&str, &[Key])] = &[
     ("Removed keys", retired::KEYS),
 ];
 
-/// The keys of topics.
+/// The topic config keys.
 pub(crate) const TOPIC: &[Key] = topic::KEYS;
 
 /// The keys of groups and of client metrics subscriptions.

@@ -1,4 +1,4 @@
-//! Listeners, connections and requests.
+//! Config keys for listeners, connections and requests.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! Followers and the ISR.
+//! Config keys for follower replication and the ISR.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! What a consumer group and a client metrics subscription can set for themselves.
+//! Config keys of consumer groups and client metrics subscriptions.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! Keys of Kafka 3.x that are gone: files that people bring may still hold them.
+//! Kafka 3.x config keys that have since been removed, but that existing files may still contain.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! TLS, SASL, delegation tokens and authorization.
+//! Config keys for TLS, SASL, delegation tokens and authorization.
 
 use crate::key::table;
 

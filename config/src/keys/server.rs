@@ -1,4 +1,4 @@
-//! Who a server is, where it keeps data, and how it lives and leaves.
+//! Config keys for a server's identity, data directories and lifecycle.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! What a topic can set for itself. Unset keys fall back to their broker key.
+//! Topic config keys. An unset key falls back to the corresponding broker key.
 
 use crate::key::table;
 

@@ -1,4 +1,4 @@
-//! Transactions.
+//! Config keys for transactions.
 
 use crate::key::table;
 

@@ -96,7 +96,8 @@ impl Refresher {
             }
             last = self.fetch();
             if request.is_ok() {
-                // Unauthenticated clients must not be able to flood the provider.
+                // Limit the refresh rate, so that unauthenticated clients cannot flood the OAuth
+                // provider.
                 thread::sleep(self.backoff_max);
             }
         }

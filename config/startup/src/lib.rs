@@ -1,5 +1,5 @@
-//! What both servers do first: parse the command line, load the configuration, start logging, raise
-//! the open file limit, and load their credentials (`security`).
+//! The startup steps that brokers and controllers share: parse the command line, load the
+//! configuration, start logging, raise the open file limit, and load credentials (`security`).
 
 mod jwks;
 mod listener;

@@ -13,10 +13,10 @@ use crate::scope::Scope;
 #[derive(Clone, Default)]
 pub struct ListenerSecurity {
     pub tls: Option<Acceptor>,
-    /// Set if the principal comes from the client's certificate.
+    /// The `ssl.principal.mapping.rules`, if the principal comes from the client's certificate.
     pub mapping_rules: Option<MappingRules>,
     pub mechanisms: Vec<Arc<EnabledMechanism>>,
-    /// `sasl.server.max.receive.size`
+    /// The maximum request size during SASL authentication (`sasl.server.max.receive.size`).
     pub login_bytes_max: usize,
     ssl_properties: Properties,
 }
@@ -24,7 +24,7 @@ pub struct ListenerSecurity {
 pub struct EnabledMechanism {
     pub mechanism: Mechanism,
     pub verifier: Verifier,
-    /// `connections.max.reauth.ms`
+    /// The longest SASL session before a client must reauthenticate (`connections.max.reauth.ms`).
     pub session_ms_max: Option<u64>,
     pub key_refresh: Option<KeyRefresh>,
 }
@@ -80,7 +80,8 @@ impl ListenerSecurity {
     }
 }
 
-/// A working certificate is not replaced with one that peers would reject.
+/// Builds a listener's new TLS acceptor. Fails rather than replace a working certificate with one
+/// that peers would reject.
 fn replacement(scope: &Scope<'_>, previous: Option<&Acceptor>) -> Result<Acceptor, ConfigError> {
     let acceptor = scope.acceptor()?;
     if let Some(previous) = previous {
@@ -101,13 +102,13 @@ impl EnabledMechanism {
         section: &[jaas::Entry],
         known: &[Arc<Self>],
     ) -> Result<Arc<Self>, ConfigError> {
-        // No setting of a mechanism is dynamic.
+        // Reuse a SASL mechanism that is already loaded, because none of its settings is dynamic.
         if let Some(same) = known.iter().find(|it| it.mechanism == mechanism) {
             return Ok(same.clone());
         }
         scope.check_classes("sasl.")?;
         let options = scope.jaas_options(mechanism, section)?;
-        // Taken literally, the reference itself would become a password.
+        // Reject an unresolved `${...}` reference, whose literal text would become a password.
         if let Some((name, _)) =
             options.iter().find(|(_, value)| value.starts_with("${") && value.ends_with('}'))
         {

@@ -14,7 +14,8 @@ use grpc::auth::Secret;
 use telemetry::{Kind, Page};
 use tls::{Stores, Trial};
 
-/// The credentials in use, by name. A thread polls them from the first one until this is dropped.
+/// Reloads credentials when their files change. Its polling thread starts when the first one is
+/// registered, and stops when this is dropped.
 #[derive(Clone)]
 pub struct Reloader(Arc<Shared>);
 
@@ -27,7 +28,7 @@ struct Shared {
 struct Entry {
     credential: Credential,
     reloads: u64,
-    /// Why the files on disk are not in use.
+    /// Why the last reload failed, so that the previous credentials are still in use.
     problem: Option<String>,
 }
 
@@ -44,12 +45,13 @@ impl Default for Reloader {
 }
 
 impl Reloader {
-    /// An interval of zero disables reloading.
+    /// Creates a reloader that polls at `interval`. Zero disables reloading.
     pub(crate) fn new(interval: Duration) -> Self {
         Self(Arc::new(Shared { interval, thread: Once::new(), entries: Mutex::default() }))
     }
 
-    /// Replaces any earlier stores of this name. Those for connections between servers have a `trial`.
+    /// Watches a key store and trust store for changes, replacing any registered under `name`.
+    /// `trial` is an extra check for stores that servers use to connect to each other.
     pub fn watch(&self, name: &str, stores: &Stores, trial: Option<Trial>) {
         if let Some(warning) = stores.warning().or_else(|| stores.check(trial?).err()) {
             tracing::warn!("{name}: {warning}");
@@ -118,7 +120,7 @@ fn poll(shared: &Weak<Shared>, interval: Duration) {
     loop {
         thread::sleep(interval);
         let Some(shared) = shared.upgrade() else { return };
-        // A slow disk must not block the lock's other users.
+        // Copy the list and reload outside the lock, so that a slow disk blocks no other thread.
         let credentials: Vec<_> = shared
             .entries()
             .iter()

@@ -26,12 +26,12 @@ const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 #[derive(Clone, Default)]
 pub struct Security {
     pub secret: Option<Secret>,
-    /// For the controller listener.
+    /// The TLS configuration of the controller listener.
     pub controllers: grpc::Tls,
     pub zookeeper: tls::ZooKeeperSecurity,
-    /// For connections to other brokers.
+    /// The TLS connector for connections to other brokers.
     pub inter_broker_tls: Option<Connector>,
-    /// `None`: the cluster secret is the only login.
+    /// The SASL login to other brokers. If `None`, only the cluster secret authenticates this one.
     pub inter_broker_login: Option<Login>,
     pub reloader: Reloader,
     metrics: Option<Acceptor>,
@@ -39,7 +39,7 @@ pub struct Security {
 }
 
 impl Security {
-    /// Reads every file but those of a broker's listeners, for which there is [`Security::listener`].
+    /// Loads a server's credentials, except those of broker listeners (see [`Security::listener`]).
     pub fn load(role: Role, server: &Server) -> Result<Self, ConfigErrors> {
         let Server { settings, listeners } = server;
         let interval = settings.get(setting!("janus.security.reload.interval.ms")).unsigned_abs();
@@ -115,7 +115,7 @@ impl Security {
     ) -> Result<(), ConfigError> {
         let (name, protocol) = (&listeners.controller, listeners.controller_protocol);
         let mut scope = Scope::new(settings, name, None);
-        // Controllers derive no principal from a certificate.
+        // Ignore the mapping rules, because controllers derive no principal from a certificate.
         scope.properties.remove("ssl.principal.mapping.rules");
         if protocol.has_sasl() {
             let key = "listener.security.protocol.map";
@@ -243,7 +243,8 @@ fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
     }
     let text = text::read(path).map_err(|it| invalid(it.error.to_string()))?;
     let file = jaas::parse_file(&text).map_err(|error| invalid(error.to_string()))?;
-    // Java would expand it. Taken literally, the reference itself would become a password.
+    // Reject `${...}` system property references. Java would expand them, but here their literal
+    // text would become a password.
     let zookeeper = settings.get(setting!("janus.zookeeper.sasl.jaas.section"));
     let sections =
         file.iter().filter(|(name, _)| name.ends_with("KafkaServer") || *name == zookeeper);

@@ -1,4 +1,4 @@
-//! A configuration that asks for protection either gets it, or is rejected with the key named.
+//! Tests that each security setting either takes effect or is rejected with an error that names it.
 
 use config::{ConfigErrors, Role, Server};
 use startup::{ListenerSecurity, Security};

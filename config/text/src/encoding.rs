@@ -8,7 +8,7 @@ pub enum Encoding {
     Utf8,
     Utf16Le,
     Utf16Be,
-    /// Includes the printable characters of Latin-1.
+    /// Windows-1252, a superset of the printable characters of Latin-1.
     Windows1252,
 }
 

@@ -22,7 +22,7 @@ pub struct Lines<R> {
     utf16: Option<Decoder>,
     /// The UTF-16 input is invalid right after `buffer`.
     is_malformed: bool,
-    /// Input from `start` on is not returned yet. UTF-16 is already converted to UTF-8.
+    /// Buffered input, with UTF-16 already converted to UTF-8. The unread part begins at `start`.
     buffer: Vec<u8>,
     start: usize,
     line: String,
@@ -86,7 +86,7 @@ impl<R: Read> Lines<R> {
             _ => {}
         }
         self.line.clear();
-        // Concatenated files have byte order marks on later lines too.
+        // Strip a byte order mark from every line, because concatenated files can have several.
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         self.line_encoding = match str::from_utf8(bytes) {
             Ok(text) => {

@@ -17,7 +17,7 @@ pub fn csv_cell(text: &str) -> Cow<'_, str> {
 pub fn csv_row(cells: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let quoted = cells.into_iter().map(|cell| {
         let cell = csv_cell(cell.as_ref());
-        // Depending on its locale, a spreadsheet also splits at semicolons or tabs.
+        // Also quote semicolons and tabs, at which spreadsheets in some locales split cells.
         match cell.contains([',', ';', '\t', '"', '\n', '\r']) {
             true => format!("\"{}\"", cell.replace('"', "\"\"")),
             false => cell.into_owned(),

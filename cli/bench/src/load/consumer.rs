@@ -1,4 +1,5 @@
-//! The consumer of a load. It reads every partition from the beginning and verifies each record with the guard.
+//! The benchmark's consumer. It reads every partition from the beginning, and checks for lost,
+//! duplicated and reordered records.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -54,7 +55,7 @@ impl Shared {
     }
 }
 
-/// What the consumer saw.
+/// The results of consuming a load's records.
 #[derive(Debug)]
 pub(crate) struct Received {
     pub guard: Guard,

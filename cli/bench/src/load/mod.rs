@@ -57,12 +57,13 @@ pub(crate) enum Pace {
     PerSecond(u32),
 }
 
-/// What a producer puts into one request.
+/// How the producer batches records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Batching {
-    /// Large batches.
+    /// Large batches, for maximum throughput.
     Throughput,
-    /// Large batches from a short queue, which a commit can flush well within its interval.
+    /// Large batches and a short producer queue, which each transaction commit can flush well
+    /// within the commit interval.
     ShortQueue,
     /// Records are sent immediately, without lingering.
     Latency,
@@ -78,7 +79,8 @@ pub(crate) struct Load {
     pub compression: Compression,
     pub pace: Pace,
     pub batching: Batching,
-    /// Makes the producer transactional. Zero commits each record.
+    /// The interval between transaction commits. Zero commits each record, and `None` disables
+    /// transactions.
     pub commit_interval: Option<Duration>,
     /// The load ends after this many records or after `seconds_max`, whichever comes first.
     pub records_max: u64,
@@ -92,7 +94,7 @@ pub(crate) struct Load {
 /// The results and resource usage of one load.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    /// Sent, acknowledged and consumed while the meter ran.
+    /// The number of records that were acknowledged and consumed during the measurement.
     pub records: u64,
     pub bytes: u64,
     pub commits: u64,
@@ -103,7 +105,7 @@ pub(crate) struct Outcome {
     pub latency_us: Histogram<u64>,
     /// Latency from the scheduled send time to the acknowledgement.
     pub acknowledgement_us: Histogram<u64>,
-    /// Identifies the records, for [`Load::read_again`].
+    /// The run ID in this load's records, which [`Load::read_again`] needs to verify them.
     run: u64,
 }
 
@@ -113,7 +115,7 @@ impl Batching {
             Self::Throughput => (5, 10_000, 131_072, 500_000),
             Self::ShortQueue => (5, 10_000, 131_072, 8_192),
             Self::Latency => (0, 10_000, 131_072, 500_000),
-            // A longer queue would only add queueing delay.
+            // Keep the producer's queue short, because a longer one would only add queueing delay.
             Self::OneRecord => (0, 1, 131_072, 100),
         };
         vec![
@@ -242,7 +244,7 @@ impl Reader {
             .spawn(move || {
                 let guard = Guard::new(run, partitions);
                 let received = consumer::consume(&consumer, guard, &shared, CONSUMER_TIMEOUT);
-                // The load may have been cancelled.
+                // Ignore a send error: the receiver is gone if the load was cancelled.
                 let _ = sender.send(received);
             })
             .context("cannot start the consumer's thread")?;
@@ -265,7 +267,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Sets the expected record count, waits for the consumer to finish, and checks the guard.
+    /// Waits until the consumer has read `records` records. Fails if any were lost, duplicated or
+    /// reordered.
     pub(crate) fn finish(self, records: u64, shared: &Shared) -> Result<Received> {
         shared.expected.store(records, Ordering::Relaxed);
         let received = self.result.recv().map_err(|_| anyhow!("the consumer crashed"))??;

@@ -11,14 +11,14 @@ const TEXTS: usize = 1021;
 pub(crate) struct Header {
     /// The ID of the load that produced the record.
     pub run: u64,
-    /// Counts from 0 in every partition.
+    /// The record's sequence number within its partition, starting at 0.
     pub sequence: u64,
     /// The scheduled send time, in microseconds since the load began.
     pub intended_us: u64,
 }
 
 impl Header {
-    /// `None` if the value is shorter than a header.
+    /// Parses the header of a record value. Returns `None` if the value is too short.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let word = |index: usize| {
             let part = bytes.get(8 * index..8 * index + 8)?;
@@ -36,7 +36,7 @@ pub(crate) struct Values {
 }
 
 impl Values {
-    /// Deterministic for a given size.
+    /// Creates a generator of values of this size. The same size always yields the same texts.
     pub(crate) fn new(value_bytes: usize) -> Self {
         assert!(value_bytes > HEADER_BYTES, "a record has room for its header");
         let mut random = Random(0x9e37_79b9_7f4a_7c15);
@@ -85,7 +85,7 @@ fn event(random: &mut Random, bytes: usize) -> String {
     text
 }
 
-/// Xorshift: the same on every machine and in every run.
+/// A xorshift generator, so that payloads are the same on every machine and in every run.
 #[derive(Debug)]
 struct Random(u64);
 

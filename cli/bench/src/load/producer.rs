@@ -26,7 +26,8 @@ const RECORDS_BETWEEN_LOOKS: u64 = 64;
 /// The longest sleep of a paced producer, so that it keeps polling for delivery reports.
 const SLEEP_MAX: Duration = Duration::from_millis(5);
 
-/// How often a commit looks for the last acknowledgement. The library's own flush waits in steps of 100 ms.
+/// The poll interval while a transaction commit waits for outstanding acknowledgements. The client
+/// library's own flush waits in steps of 100 ms.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_micros(50);
 
 /// How long a producer pauses when it waits for acknowledgements.
@@ -187,7 +188,8 @@ impl Producer {
         self.commits
     }
 
-    /// Acknowledgements are noticed when the next record is due, so their latency includes up to one send interval.
+    /// Starts recording acknowledgement latencies. Delivery reports are polled when the next record
+    /// is due, so each latency includes up to one send interval.
     pub(crate) fn time_acknowledgements(&self, shared: &Arc<Shared>) {
         self.deliveries
             .0
@@ -240,7 +242,8 @@ impl Producer {
             if number > 0 && load.commit_interval.is_some_and(|it| last_commit.elapsed() >= it) {
                 let started = Instant::now();
                 self.flush(shared)?;
-                // Commits start at a fixed rate, unless one takes the whole interval.
+                // Time the next commit from the start of this one, to keep a fixed rate. If this
+                // one took the whole interval, time it from now.
                 last_commit = if Some(started.elapsed()) < load.commit_interval {
                     started
                 } else {
@@ -319,7 +322,7 @@ impl Producer {
     /// Waits for the delivery reports of all sent records. Any failed delivery is an error.
     pub(crate) fn settle(&self, shared: &Shared) -> Result<()> {
         let counts = &self.deliveries.0;
-        // librdkafka gives up on a record after its delivery timeout, so this ends.
+        // This loop needs no deadline: librdkafka fails a record after its delivery timeout.
         while counts.acknowledged.load(Ordering::Relaxed) < self.sent {
             self.deliveries.check(self.sent, shared)?;
             self.deliveries.take_or_pause(&self.producer, PAUSE);
@@ -330,7 +333,7 @@ impl Producer {
 
 impl Drop for Producer {
     fn drop(&mut self) {
-        // Otherwise closing the producer would wait for the records of a cancelled load.
+        // Purge pending records, so that closing the producer of a cancelled load does not block.
         self.producer.purge(PurgeConfig::default().queue().inflight());
     }
 }

@@ -13,7 +13,7 @@ use records::{BatchBuilder, BatchHeader, batches};
 
 use crate::load::payload::{Header, Values};
 
-/// Of Produce and Fetch. Every peer has it.
+/// The API version of Produce and Fetch requests. Every benchmarked system supports it.
 const VERSION: i16 = 11;
 const IN_FLIGHT: usize = 5;
 const PARTITION_FETCH_BYTES: i32 = 1 << 20;
@@ -40,7 +40,7 @@ impl Batch {
 
     /// Checks that `fetched` has copies of this batch from `offset` on. Returns the offset after them.
     fn verify(&self, fetched: &[u8], mut offset: i64) -> Result<i64> {
-        // The last batch may be incomplete.
+        // Stop at the first parse error, because a fetch response may end with a partial batch.
         for (at, header) in batches(fetched).map_while(Result::ok) {
             let found = header.base_offset;
             ensure!(found == offset, "read offset {found} instead of {offset}");
@@ -54,7 +54,7 @@ impl Batch {
     }
 }
 
-/// A producer stops at whichever comes first.
+/// The limits on a producer's run. It stops when it reaches either one.
 #[derive(Clone, Copy)]
 pub(super) struct Limit {
     pub bytes: u64,
@@ -65,7 +65,7 @@ pub(super) struct Limit {
 pub(super) struct Assignment {
     leader: String,
     topic: Str,
-    /// The index and the log end offset of each.
+    /// Each partition's index and log end offset.
     partitions: Vec<(i32, i64)>,
 }
 
@@ -172,7 +172,7 @@ fn check(error_code: i16) -> Result<()> {
 
 struct Connection {
     stream: BufReader<TcpStream>,
-    /// Reused, because zeroing a buffer for each response would slow the reads down.
+    /// The receive buffer. It is reused, because zeroing one per response would slow reads down.
     buffer: Bytes,
 }
 

@@ -12,7 +12,7 @@ pub(super) struct Cores {
 }
 
 impl Cores {
-    /// Each side gets half. A single core is shared.
+    /// Gives half of the cores to the servers and half to the client. A single core is shared.
     pub(super) fn divide() -> Result<Self> {
         let all = sched_getaffinity(None).context("cannot read the CPU affinity")?;
         let cores = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|it| all.is_set(*it)));
@@ -33,7 +33,7 @@ impl Cores {
         for entry in std::fs::read_dir(format!("/proc/{pid}/task")).with_context(failed)? {
             let thread = entry?.file_name().to_string_lossy().parse().with_context(failed)?;
             match sched_setaffinity(Pid::from_raw(thread), &self.servers) {
-                // The thread has exited.
+                // Ignore a thread that has exited since it was listed.
                 Err(Errno::SRCH) => {}
                 pinned => pinned.with_context(failed)?,
             }

@@ -1,4 +1,5 @@
-//! Measures the servers rather than the client: each has its own cores, and requests are encoded once.
+//! Benchmarks that resend pre-encoded requests, with the client and the servers on separate cores,
+//! so that the client is not the bottleneck.
 //!
 //! `topic` prepares a topic, `client` sends and verifies the requests, and `cores` pins the threads.
 
@@ -35,9 +36,10 @@ the stored CRC of every batch, and the contents of the first batch of each parti
 
 /// How many times `replay-catch-up` reads the whole topic.
 const READ_PASSES: u64 = 4;
-/// Brokers delete files in the background, which must not count toward the next measurement.
+/// The wait for brokers to delete files, so that the deletion does not affect the next measurement.
 const DELETION_TIME: Duration = Duration::from_secs(2);
-/// A resumed controller may fence a broker and unfence it, which needs a heartbeat or two.
+/// The wait after resuming a paused cluster. The controller may fence a broker, and unfencing it
+/// takes a heartbeat or two.
 const RESUME_TIME: Duration = Duration::from_secs(5);
 
 /// Starts and pins a cluster, and warms it up. Returns the settings that were chosen for it.
@@ -50,7 +52,7 @@ pub(crate) async fn start(
     let cores = Cores::divide()?;
     let settings = cluster.launch_tuned(brokers, cores.of_servers()).await?;
     topic::wait_for_brokers(&cluster.bootstrap()?, brokers).await?;
-    // Until the servers are pinned, a JIT compiler can use the client's idle time.
+    // Warm up before pinning the servers, so that a JIT compiler can also use the client's cores.
     let end =
         Instant::now() + Duration::from_secs(warm_up_s * kinds.len() as u64 * brokers as u64 / 5);
     while Instant::now() < end {
@@ -111,7 +113,7 @@ pub(crate) async fn measure(
 
 struct Outcome {
     records: f64,
-    /// Of the records' values.
+    /// The total size of the record values.
     bytes: f64,
     usage: Usage,
 }
@@ -156,7 +158,7 @@ async fn run(
     Ok(Outcome { records, bytes: records * value_bytes as f64, usage })
 }
 
-/// Runs the clients at once, on the client's cores.
+/// Runs the clients concurrently on the cores reserved for them, and measures the CPU usage.
 async fn metered(
     cluster: &mut dyn Cluster,
     clients: Vec<impl FnOnce() -> Result<Assignment> + Send + 'static>,

@@ -1,4 +1,5 @@
-//! The topic of one replay. The replaying client never retries, so its leaders must be ready.
+//! Creates the topic for a benchmark with pre-encoded requests. It waits for the partition leaders,
+//! because that benchmark's client never retries.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ const PARTITIONS: i32 = 12;
 const CONNECTIONS_PER_BROKER: usize = 4;
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// The time for the brokers to remove the files.
+/// How long to wait for the brokers to remove a deleted topic's files.
 const DELETION_TIME: Duration = Duration::from_millis(1500);
 
 pub(super) struct Topic {
@@ -22,7 +23,7 @@ pub(super) struct Topic {
 }
 
 impl Topic {
-    /// Also returns the partitions of each connection.
+    /// Creates the topic. Returns it with the partitions that each client connection should use.
     pub(super) async fn create(
         bootstrap: &Bootstrap,
         replicas: i16,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History {
     pub expectations: Expectations,
-    /// In chronological order.
+    /// The recorded events, in chronological order.
     pub entries: Vec<Entry>,
 }
 
@@ -93,7 +93,7 @@ pub enum Event {
     Log(Log),
     /// A reason why the evidence is incomplete.
     Incomplete { reason: String },
-    /// The last event of a history.
+    /// Marks the end of the recording.
     End,
 }
 
@@ -110,7 +110,7 @@ pub struct Produce {
     pub transactional: bool,
     /// The digest and timestamp of each record.
     pub records: Vec<(Digest, i64)>,
-    /// `None` if the application received no response.
+    /// The Produce response's error code. `None` if the application received no response.
     pub error_code: Option<i16>,
     /// The base offset, if the batch was acknowledged.
     pub offset: Option<i64>,
@@ -122,7 +122,7 @@ pub struct Log {
     pub start: i64,
     pub end: i64,
     pub compacted: bool,
-    /// In offset order, without transaction markers.
+    /// The partition's records in offset order, without transaction markers.
     pub records: Vec<Stored>,
 }
 
@@ -155,7 +155,7 @@ impl Log {
 }
 
 impl Event {
-    /// The memory that the event takes in a history.
+    /// The memory that the recorded event takes.
     pub(crate) fn size_bytes(&self) -> usize {
         size_of::<Entry>()
             + match self {

@@ -1,4 +1,4 @@
-//! The file form of a history: a header line, and then one JSON object per event.
+//! The file format of an application's recorded events: a header line, then one JSON object each.
 
 use std::io::{self, BufRead, Write};
 

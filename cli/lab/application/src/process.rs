@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Output beyond this is discarded.
+/// The maximum size of the command's saved output. The rest is discarded.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
 /// A running command. Dropping it kills its process groups.
@@ -68,13 +68,13 @@ impl Process {
     fn signal(&mut self, signal: Signal) {
         self.find_groups();
         for group in self.groups.iter().filter_map(|it| Pid::from_raw(*it)) {
-            // Fails only if every process of the group has exited.
+            // Ignore the error, which only means that every process of the group has exited.
             let _ = kill_process_group(group, signal);
         }
     }
 
-    /// Adds the groups whose leader is a child of a known process, and forgets those that have
-    /// ended.
+    /// Updates the process groups to signal: adds those that descendants have created, and drops
+    /// those that have exited.
     fn find_groups(&mut self) {
         self.groups
             .retain(|it| Pid::from_raw(*it).is_some_and(|it| test_kill_process_group(it).is_ok()));

@@ -1,4 +1,4 @@
-//! A history that is being recorded, with a bound on its size.
+//! Collects the events of an application's run in memory, up to a size limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use crate::event::{Entry, Event, Expectations, History, Partition};
 pub(crate) const HISTORY_BYTES_MAX: usize = 256 << 20;
 const REASONS_MAX: usize = 10;
 
-/// A handle that many tasks record to.
+/// A shared handle through which tasks record the application's events.
 #[derive(Clone, Debug)]
 pub struct Recording {
     start: Instant,
@@ -150,7 +150,7 @@ impl Recording {
         }
     }
 
-    /// Whether events are being dropped.
+    /// Whether the recording has reached its size limit, so that new events are dropped.
     pub fn is_full(&self) -> bool {
         self.size_bytes() > HISTORY_BYTES_MAX
     }

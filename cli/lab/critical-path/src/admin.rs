@@ -1,4 +1,4 @@
-//! The critical path of an outage of admin requests.
+//! Finds the critical path of an admin request outage: the server events that set its duration.
 
 use recorder::Event;
 
@@ -31,7 +31,8 @@ pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
         );
     }
     path.skip_unrelated();
-    // If the controller was available, the events do not show why earlier requests failed.
+    // Attribute the wait to the client only if the controller was unavailable. Otherwise the events
+    // do not show why earlier requests failed.
     let phase = if was_unavailable { Phase::Client } else { Phase::Unexplained };
     let received = "received the request that succeeded";
     path.step(phase, response.at_us.saturating_sub(took_us), &response.server, &received, &[]);

@@ -7,7 +7,7 @@ use crate::recording::{Recorded, Server, between, of_server};
 
 pub(crate) const ZOOKEEPER_SESSION: &str = "zookeeper.session.timeout.ms";
 
-/// A `Committed` event.
+/// A controller's commit of a batch of metadata records.
 pub(crate) struct Commit<'a> {
     pub recorded: &'a Recorded,
     pub position: Position,
@@ -28,9 +28,9 @@ impl<'a> Commit<'a> {
         Some(Self { recorded, position: *position, causes, began_us, decided_us })
     }
 
-    /// Adds the steps from the command's arrival to the commit.
+    /// Adds the steps from a command's arrival at the controller to its metadata commit.
     pub(crate) fn add_to(&self, path: &mut Builder, events: &[Recorded]) {
-        // The controller commits one batch at a time, so a command waits for the one in flight.
+        // Add the wait for the previous metadata batch: the controller commits one at a time.
         let earlier = of_server(events, self.recorded.server, self.began_us);
         let earlier = earlier.filter_map(Commit::of).rfind(|it| it.position < self.position);
         if let Some(earlier) = earlier.filter(|it| path.is_during(it.began_us, it.recorded.at_us)) {

@@ -1,4 +1,4 @@
-//! Explains an outage from the servers' recorded events. Pure.
+//! Explains an outage from the servers' recorded events. Does no I/O.
 //!
 //! The search starts at the event that ended the outage and follows its causes backwards: the
 //! leader change of that partition, the commit that carried it, the failure that the commit was

@@ -36,7 +36,7 @@ impl Phase {
         Self::Unexplained,
     ];
 
-    /// The name, and a short explanation.
+    /// The phase's display name and a short explanation.
     pub fn label(self) -> (&'static str, &'static str) {
         match self {
             Self::Downtime => ("Downtime", "until a required server was back"),
@@ -59,13 +59,13 @@ impl Phase {
 pub struct Outage {
     /// When the fault was injected.
     pub fault_us: u64,
-    /// When the client began to wait. At a low rate, that may be after the failover.
+    /// When the client began to wait. At a low send rate, that may be after the failover.
     pub from_us: u64,
     pub to_us: u64,
 }
 
 impl Outage {
-    /// The events that can be part of the path.
+    /// The events between the fault and the end of the outage, allowing for clock error.
     pub(crate) fn select(self, events: &[Recorded]) -> &[Recorded] {
         between(events, self.fault_us.saturating_sub(CLOCK_ERROR_US), self.to_us + CLOCK_ERROR_US)
     }
@@ -86,7 +86,7 @@ pub struct Step {
     pub settings: Vec<String>,
 }
 
-/// The critical path of an outage.
+/// The consecutive steps that determined an outage's duration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Path {
@@ -164,7 +164,7 @@ impl Builder {
         (from_us.saturating_sub(CLOCK_ERROR_US)..to_us).contains(&self.now_us)
     }
 
-    /// Starts the path where the client began to wait, unless an event links it to the fault.
+    /// Skips the time before the client began to wait, if no step links the outage to the fault.
     pub(crate) fn skip_unrelated(&mut self) {
         if self.steps.is_empty() {
             self.now_us = self.outage.from_us.clamp(self.now_us, self.outage.to_us);

@@ -1,4 +1,4 @@
-//! The critical path of a write outage of one partition.
+//! Finds the critical path of a partition's write outage: the server events that set its duration.
 
 use recorder::{BrokerFailure, Cause, Event, LeaderState, PartitionId, Position};
 
@@ -105,7 +105,8 @@ impl<'a> Change<'a> {
             Event::MetadataApplied { position, .. } => Some((position, it.at_us)),
             _ => None,
         });
-        // One metadata update on the broker can contain several controller commits.
+        // Consider every controller commit since the broker's previous metadata update, because one
+        // update can contain several.
         let previous = applied.clone().map(|(it, _)| it).rfind(|it| *it < position);
         let commits = events.iter().filter_map(Commit::of);
         let commits = commits.filter(|it| previous < Some(it.position) && it.position <= position);
@@ -126,8 +127,8 @@ impl<'a> Change<'a> {
             }
             None => Phase::Unexplained,
         };
-        // Metadata responses name the new leader once the whole update is applied. The partition
-        // itself may serve earlier.
+        // End the step when the broker has applied the whole update, and so names the new leader in
+        // Metadata responses, or when the partition first serves, if that is earlier.
         let published = applied.clone().find(|(it, _)| *it == position);
         let served = of_server(events, leader, u64::MAX).find(|it| {
             self.recorded.at_us < it.at_us

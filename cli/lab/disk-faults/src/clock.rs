@@ -27,7 +27,8 @@ static SKEW: OnceLock<&Skew> = OnceLock::new();
 /// libc's own `clock_gettime`, which avoids a system call.
 static ORIGINAL: OnceLock<ClockGettime> = OnceLock::new();
 
-// Runs when the library is loaded. Allocators read the clock, so a reading must not allocate.
+// Initializes the clock skew when the library is loaded. Doing so on the first clock read would
+// allocate, and allocators themselves read the clock.
 #[used]
 #[unsafe(link_section = ".init_array")]
 static INITIALIZE: extern "C" fn() = initialize;

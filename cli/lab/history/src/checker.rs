@@ -1,4 +1,5 @@
-//! Checks a history for lost, duplicated, reordered and phantom records.
+//! Checks a history (the recorded sends and polls) for lost, duplicated, reordered and phantom
+//! records.
 //!
 //! The rules follow published consistency tests of Kafka-like systems, and run in linear passes:
 //! version orders first (`versions`), then set membership (lost, unseen, phantom), then the order
@@ -10,7 +11,8 @@ use super::cycles::{Graph, circles};
 use super::versions::{KeyVersions, Version, committed, versions};
 use super::{Action, FinalRead, History, Key, Missing, Operation, Outcome, Step, Value, Verdict};
 
-/// Checks a history. Linear in its records, apart from one sort of the distinct ones.
+/// Checks the recorded client operations for anomalies. Takes time linear in the number of records,
+/// apart from one sort.
 pub fn check(history: &History, final_read: FinalRead) -> Verdict {
     let mut verdict = Verdict::new();
     let keys = versions(history, final_read, &mut verdict);

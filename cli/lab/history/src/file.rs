@@ -1,4 +1,4 @@
-//! The file form of a history: one JSON object a line, one line an operation.
+//! The file format of a history (the recorded client operations): one JSON object per line.
 //!
 //! ```json
 //! {"process":0,"outcome":"ok","send":["orders-0",12,7]}

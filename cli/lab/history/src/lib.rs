@@ -19,7 +19,7 @@ pub use verdict::{Finding, Judgement, Missing, Verdict};
 
 use std::collections::HashMap;
 
-/// A topic partition, as an index into the names of its history.
+/// A topic partition, as an index into the partition names of a [`History`].
 pub type Key = u32;
 
 /// A record's value, unique within its partition.
@@ -40,10 +40,10 @@ pub enum Outcome {
 /// Whether the history ends with a read of every partition from beginning to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FinalRead {
-    /// A record that must be in the log but is missing from the final read is lost, even if it was
-    /// read earlier.
+    /// Every partition was read in full. A committed record that this read misses is lost, even if
+    /// it was read earlier.
     Complete,
-    /// Only gaps below the highest record read count as lost.
+    /// There was no complete final read, so only gaps below the highest record read count as lost.
     Partial,
 }
 
@@ -132,7 +132,7 @@ pub enum Action {
 /// One completed operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// The producer or consumer that issued it.
+    /// The ID of the producer or consumer that issued the operation.
     pub process: u32,
     pub outcome: Outcome,
     pub action: Action,

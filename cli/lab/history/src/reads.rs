@@ -16,7 +16,7 @@ struct Consumer {
     subscribed: bool,
 }
 
-/// One partition's records, indexed by position in the version order.
+/// One partition's reconstructed log, against which the consumers' reads are checked.
 struct Log<'a> {
     name: &'a str,
     versions: &'a KeyVersions,

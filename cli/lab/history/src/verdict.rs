@@ -56,7 +56,7 @@ pub enum Judgement {
 /// The checker's full result for a history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
-    /// The overall result, derived from the findings below.
+    /// The overall result, derived from the anomalies found.
     pub verdict: Judgement,
     /// Values whose send was acknowledged.
     pub acknowledged: u64,

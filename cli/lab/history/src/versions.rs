@@ -16,7 +16,7 @@ pub(super) struct Version {
     pub writer: Option<u32>,
     /// Whether a successful poll returned the value.
     pub read: bool,
-    /// Whether the history's last reader, which does the final read, received the value.
+    /// Whether the final read of the whole partition returned the value.
     pub read_last: bool,
     /// The first operation that polled the value, as an index into the history.
     pub reader: Option<u32>,
@@ -42,7 +42,7 @@ pub(super) struct KeyVersions {
     /// The observed offsets in ascending order, with the same indexes as `order`.
     pub slots: Vec<Slot>,
     evidence: Vec<(i64, Value)>,
-    /// How many entries of `evidence` come from polls. They are the first, and sorted.
+    /// The length of the sorted prefix of `evidence` that comes from polls.
     polled: usize,
 }
 
@@ -85,8 +85,8 @@ impl KeyVersions {
         self.polled = self.evidence.len();
     }
 
-    /// Where the value was read, if the reads rule out a second copy at its acknowledged `offset`.
-    /// `was_reached` says that the final read would have returned a record at that offset.
+    /// The offset at which consumers read `value`, if they prove that it is not at its acknowledged
+    /// `offset`. `was_reached` means that the final read covered that offset.
     fn read_elsewhere(&self, offset: i64, value: Value, was_reached: bool) -> Option<i64> {
         let version = self.values.get(&value).filter(|it| it.reader.is_some())?;
         let read = version.offset.filter(|it| *it != offset)?;

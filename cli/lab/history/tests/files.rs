@@ -1,4 +1,4 @@
-//! One small history per rule of the checker, in the file form, with what it must find.
+//! Tests each rule of the checker with a small history file and its expected violations.
 
 use history::{FinalRead, Judgement, Verdict};
 

@@ -1,4 +1,4 @@
-//! Tests of the checker, as one program.
+//! The consistency checker's integration tests, built as one binary.
 
 mod files;
 mod planted_faults;

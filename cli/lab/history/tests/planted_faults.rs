@@ -341,10 +341,10 @@ fn these_anomalies_give_their_findings_and_no_others() {
         (append_a_phantom, &["phantom"]),
         (|history, random| hand_over(history, random, 1), &["skipped"]),
         (|history, random| expire(history, random, 1), &["lost"]),
-        // These inject two anomalies.
+        // Each of these mutations causes two kinds of anomaly.
         (replace, &["lost", "inconsistent"]),
         (misplace, &["lost", "phantom"]),
-        // These are legal.
+        // These mutations are legal, so the checker must report nothing.
         (|history, random| hand_over(history, random, 0), &[]),
         (|history, random| hand_over(history, random, -1), &[]),
         (|history, random| expire(history, random, 0), &[]),

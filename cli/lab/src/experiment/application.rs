@@ -28,7 +28,7 @@ pub struct Application {
     pub allow: Vec<FindingKind>,
     /// The port of the first bootstrap address. 0 is any free port.
     pub port: u16,
-    /// Where the application is in the topology.
+    /// The simulated region in which the application runs.
     pub region: Option<String>,
     /// The timeout for each of the application's startup, its catch-up after the faults, and
     /// `verify`.

@@ -69,7 +69,7 @@ const MORE: &[BuiltIn] = experiments![
     "application-kill",
 ];
 
-/// The experiments of `janus lab run campaigns`, with their repeat counts.
+/// The experiments that `janus lab run campaigns` repeats many times, with their repeat counts.
 pub const CAMPAIGNS: &[(&str, u32)] = &[
     ("leader-kill", 70),
     ("follower-kill", 30),
@@ -93,7 +93,7 @@ pub const CAMPAIGNS: &[(&str, u32)] = &[
     ("session-expiry", 10),
 ];
 
-/// What `janus lab new` writes: every setting, explained.
+/// The experiment template that `janus lab new` writes. It explains every setting.
 pub const TEMPLATE: &str = include_str!("../../experiments/template.toml");
 
 /// All built-in experiments, starting with the standard suite.
@@ -180,7 +180,7 @@ mod tests {
             count += 1;
         }
         assert!(count > 11, "{count} acts");
-        // Each quoted fault target after that table must parse.
+        // Each fault target that the template's comments quote must parse.
         let (_, whom) = before.rsplit_once("Targets are resolved").unwrap();
         let whom: Vec<&str> = whom.split('"').skip(1).step_by(2).collect();
         assert!(whom.len() > 9, "{whom:?}");

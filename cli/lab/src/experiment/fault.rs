@@ -25,7 +25,7 @@ pub struct Fault {
     pub lasts: Lasting,
     /// Delays the fault until an ongoing mode switch has reached this step.
     pub during: Option<SwitchStep>,
-    /// A stall that should not cause a failover. It does not count as an outage.
+    /// Whether the fault is a brief stall that should cause no failover and not count as an outage.
     pub transient: bool,
 }
 
@@ -56,13 +56,13 @@ impl Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SwitchStep {
-    /// The target store has been chosen.
+    /// The metadata store to switch to has been chosen.
     Planned,
     /// The target store has a leader, which copies the metadata.
     Copying,
-    /// The copy has caught up for the first time.
+    /// The new metadata store has caught up with the old one for the first time.
     Copied,
-    /// Metadata changes are frozen, so that the copy can catch up completely.
+    /// Metadata changes are frozen, so that the new store can catch up completely.
     Frozen,
     /// The old metadata store has recorded the switch to the new one, and accepts no more writes.
     Left,
@@ -79,7 +79,7 @@ impl fmt::Display for SwitchStep {
 /// The kind of fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Act {
-    /// SIGKILL; started again afterwards.
+    /// Kills the target with SIGKILL, and restarts it when the fault ends.
     Kill,
     /// SIGTERM, which starts a broker's controlled shutdown; started again afterwards.
     Stop,
@@ -87,7 +87,7 @@ pub enum Act {
     Pause,
     /// A rolling restart.
     Restart,
-    /// A network partition from other servers. Clients still reach it.
+    /// Partitions the target from other servers. Clients can still reach it.
     Cut(Way),
     /// Adds latency and jitter to the target's links to other servers.
     Delay {
@@ -113,7 +113,7 @@ pub enum Act {
     Switch,
     /// Skews the target's wall clock for the duration of the fault.
     Clock {
-        /// Negative if the clock is behind.
+        /// The offset added to the wall clock. A negative value sets it back.
         skew_ms: i32,
     },
     /// Drops the next successful response of this API, and closes the application's connection.
@@ -176,7 +176,7 @@ impl Act {
         matches!(self, Self::Cut(_) | Self::Delay { .. } | Self::Throttle { .. })
     }
 
-    /// Whether it needs disk fault injection.
+    /// Whether this action needs disk fault injection.
     pub(crate) fn is_of_the_disk(self) -> bool {
         matches!(self, Self::Disk(_) | Self::Unplug | Self::Flip)
     }

@@ -39,13 +39,13 @@ pub enum FaultTarget {
     Brokers,
     /// All controllers.
     Controllers,
-    /// The whole ensemble.
+    /// All ZooKeeper servers.
     ZooKeepers,
     /// Every server.
     All,
-    /// The controller that was active before the switch.
+    /// The controller that was active before the switch between ZooKeeper mode and raft mode.
     OldController,
-    /// The controller that the switch makes active.
+    /// The controller that is active after the switch between ZooKeeper mode and raft mode.
     NewController,
     /// The running `janus mode switch` process.
     Command,

@@ -83,8 +83,8 @@ impl Experiment {
         Ok(experiment)
     }
 
-    /// The properties that a key such as `load.client.linger.ms` belongs to, and the rest of the
-    /// key.
+    /// Splits a key such as `load.client.linger.ms` into its section's properties and the property
+    /// name.
     fn properties_of<'a>(&mut self, key: &'a str) -> Option<(&mut Properties, &'a str)> {
         let Load { topic, client, producer, consumer, .. } = &mut self.load;
         let all = [&mut self.cluster.set, topic, client, producer, consumer];
@@ -111,7 +111,7 @@ fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experi
         }
     }
     let mut experiment: Experiment = table.try_into().map_err(|error: toml::de::Error| {
-        // Only the full message names the key, in its last line.
+        // Take the key from the last line of the full error, because `message()` omits it.
         let full = error.to_string();
         let key = full.lines().last().and_then(|it| it.strip_prefix("in "));
         let reason = with_suggestion(error.message());

@@ -64,7 +64,7 @@ pub struct Experiment {
     /// The regions of the servers.
     #[serde(default)]
     pub topology: Topology,
-    /// The user's application, which replaces the clients of `load`.
+    /// The user's own Kafka application, which runs instead of the built-in workload.
     #[serde(default)]
     pub application: Application,
     /// How many of the faults are randomly chosen for each repeat; `None` for all.
@@ -149,22 +149,22 @@ pub struct Limits {
     /// The longest time that a partition may go without delivering a record to consumers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_gap_ms: Option<u32>,
-    /// Replaces `read_gap_ms` for the consumer group.
+    /// The longest read stall allowed for the consumer group. Defaults to `read_gap_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_gap_ms: Option<u32>,
     /// The longest time without a successful administrative request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_gap_ms: Option<u32>,
-    /// The 99th percentile of the write latency during the faults.
+    /// The limit on the p99 write latency during the faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write_p99_ms: Option<u32>,
-    /// The 99th percentile of the latency of metadata changes during the faults.
+    /// The limit on the p99 latency of metadata changes during the faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_p99_ms: Option<u32>,
 }
 
 impl Limits {
-    /// The limit that applies to the consumer group.
+    /// The longest read stall allowed for the consumer group.
     pub(crate) fn effective_group_gap_ms(&self) -> Option<u32> {
         self.group_gap_ms.or(self.read_gap_ms)
     }
@@ -238,7 +238,7 @@ impl Experiment {
         (!parts.is_empty()).then(|| parts.join(" and "))
     }
 
-    /// Records that clients send until the last fault is over.
+    /// The number of records that the workload sends until the last fault ends.
     pub fn records(&self, session_ms: u32) -> u64 {
         let a_second = u64::from(self.load.rate) * u64::from(self.load.partitions);
         (a_second as f64 * self.seconds(session_ms)) as u64

@@ -65,7 +65,7 @@ pub(super) fn scalar(value: &Value) -> Option<String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Value")]
 pub enum Acks {
-    /// None: a record counts as acknowledged once it is sent.
+    /// `acks=0`: a record counts as acknowledged once it is sent.
     None,
     /// The leader has the record.
     Leader,

@@ -7,7 +7,7 @@ use super::properties::scalar;
 /// The maximum number of values in a sweep. More would not fit in a plot.
 const VALUES_MAX: usize = 20;
 
-/// The `[sweep]` section.
+/// The `[sweep]` section, which runs the experiment once for each value of one setting.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sweep {
@@ -21,7 +21,7 @@ pub struct Sweep {
     pub plot: Vec<Metric>,
 }
 
-/// A result of a repeat that a sweep can plot.
+/// A metric that can be plotted against the varied setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Metric {
@@ -49,7 +49,7 @@ pub enum Metric {
     WriteLatency,
     /// The median latency of metadata changes during the faults.
     CommitLatency,
-    /// Elections although no controller or ZooKeeper server had failed.
+    /// The number of elections held although no controller or ZooKeeper server had failed.
     NeedlessElections,
 }
 

@@ -23,10 +23,10 @@ pub struct Topology {
     delay_ms: Option<u32>,
     /// The one-way latency from the region of each row to that of each column.
     matrix_ms: Option<Vec<Vec<u32>>>,
-    /// Replaces `regions` for placing the brokers.
+    /// The regions to place the brokers in. Defaults to `regions`.
     #[serde(deserialize_with = "one_or_more")]
     brokers: Vec<String>,
-    /// Replaces `regions` for placing the controllers and the ZooKeeper servers.
+    /// The regions to place the controllers and ZooKeeper servers in. Defaults to `regions`.
     #[serde(deserialize_with = "one_or_more")]
     controllers: Vec<String>,
 }
@@ -75,7 +75,7 @@ impl Topology {
         }
     }
 
-    /// Each broker's region is also its rack.
+    /// The rack of each broker, which is the name of its region.
     pub(crate) fn racks(&self, brokers: u32) -> BTreeMap<ServerId, String> {
         let brokers = (1..=brokers as i32).map(ServerId::broker);
         brokers.filter_map(|it| Some((it, self.region_of(it)?.to_owned()))).collect()

@@ -50,7 +50,7 @@ pub struct Load {
     /// The partition count of the test topic.
     #[serde(deserialize_with = "within::<_, 1, 1000>")]
     pub partitions: u32,
-    /// `None` for 3, or for the number of brokers if that is lower.
+    /// The topic's replication factor. Defaults to 3, or to the number of brokers if that is lower.
     #[serde(deserialize_with = "some_within::<_, 1, 100>")]
     pub replication_factor: Option<u32>,
     /// Records per second per partition.
@@ -59,10 +59,10 @@ pub struct Load {
     /// The size of each record's value.
     #[serde(deserialize_with = "within::<_, 32, 1_000_000>")]
     pub bytes: u32,
-    /// Consumers that read every partition.
+    /// The number of standalone consumers, each of which reads every partition.
     #[serde(deserialize_with = "within::<_, 1, 10>")]
     pub readers: u32,
-    /// Members of one consumer group.
+    /// The number of members in the workload's consumer group.
     #[serde(deserialize_with = "within::<_, 0, 10>")]
     pub members: u32,
     /// The interval at which each producer ends a transaction. 0: producers are not transactional.
@@ -138,7 +138,8 @@ impl Load {
     pub(super) fn validate(&mut self) -> Result<(), (String, String)> {
         let wrong = |key: &str, reason: &str| (key.to_owned(), reason.to_owned());
         for Properties(properties) in [&mut self.client, &mut self.producer] {
-            // librdkafka accepts the prefix `topic.` on every property of a topic.
+            // Check every name for `acks`: librdkafka also accepts topic properties with a `topic.`
+            // prefix.
             for key in
                 ["acks", "request.required.acks", "topic.acks", "topic.request.required.acks"]
             {

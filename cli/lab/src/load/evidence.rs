@@ -1,4 +1,4 @@
-//! Merges the logs of the producers and consumers into one history.
+//! Merges the operations that producers and consumers recorded into the checker's input.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) struct SendLog {
     pub first_error: Option<String>,
     pub connection_errors: Vec<(u64, String)>,
     pub acknowledgements: Vec<Acknowledgement>,
-    /// The history of a transactional producer. It replaces the single sends.
+    /// A transactional producer's operations, which are checked instead of its individual sends.
     pub transactions: Vec<Operation>,
 }
 

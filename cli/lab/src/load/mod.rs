@@ -77,15 +77,15 @@ pub struct LoadOptions {
     pub producers: usize,
     /// Makes the producers transactional: each ends a transaction at this interval.
     pub transaction_interval: Option<Duration>,
-    /// Live readers that assign all partitions to themselves.
+    /// The number of standalone consumers, each of which reads every partition during the run.
     pub readers: usize,
-    /// Members of one consumer group.
+    /// The number of members in the workload's consumer group.
     pub group_members: usize,
     /// Settings of all clients; see [`client::prompt_settings`].
     pub client: Settings,
     /// Overrides for producers.
     pub producer: Settings,
-    /// Overrides for live readers and members. The final read does not use them.
+    /// Property overrides for all consumers, except the one that reads the topic back at the end.
     pub consumer: Settings,
     /// The workload stops after sending this many records.
     pub records_max: u64,
@@ -334,7 +334,8 @@ impl Load {
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        // With `auto.offset.reset=latest`, the records from before the group formed never arrive.
+        // Stop waiting for records sent before the group formed: with `auto.offset.reset=latest`
+        // they never arrive.
         self.run.consumer_gaps().for_each(|it| lock(it).forget_pending());
         self.steady_since = Instant::now();
         Ok(())
@@ -362,8 +363,8 @@ impl Load {
         (self.run.write_gaps.clone(), self.run.read_gaps.clone(), self.run.group_gaps.clone())
     }
 
-    /// The cluster no longer has the topic. Clients stop waiting for it, and the final read is
-    /// empty.
+    /// Tells the clients that the topic no longer exists, so that they stop waiting for it. The
+    /// final read is then empty.
     pub(crate) fn topic_is_gone(&self) {
         self.run.abandoned.store(true, Ordering::Relaxed);
     }
@@ -433,8 +434,8 @@ impl Load {
 
         let (mut final_log, end) = final_read(&options, &run, &first_offsets, retention).await?;
         let final_read = match &end {
-            // A hanging transaction blocks `read_committed` reads of later records. They are not
-            // lost.
+            // Treat the read as partial: a hanging transaction hides later records from
+            // `read_committed`, but they are not lost.
             ReadEnd::Complete if settled.iter().any(transactional::hangs) => FinalRead::Partial,
             ReadEnd::Complete => FinalRead::Complete,
             ReadEnd::Partial { partitions, last_error } => {

@@ -83,7 +83,7 @@ fn padding(value: Value, length: usize, mut emit: impl FnMut(&[u8])) {
     }
 }
 
-/// FNV-1a.
+/// Hashes the bytes with FNV-1a.
 fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)

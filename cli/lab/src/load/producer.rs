@@ -21,7 +21,7 @@ pub(super) struct ProducerTask {
     value_bytes: usize,
     /// Microseconds between two records of this producer.
     interval_us: f64,
-    /// Producers start a fraction of the interval apart, so that the load is even.
+    /// This producer's start delay as a fraction of the send interval, which evens out the load.
     phase: f64,
     records_max: u64,
     delivery_timeout: Duration,

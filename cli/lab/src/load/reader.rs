@@ -97,7 +97,7 @@ impl ReadLog {
                 return None;
             }
         };
-        // Keys of the history are the partitions.
+        // The checker's `Key` is the partition index, not the record key.
         let key = message.partition() as Key;
         let poll = self.polls.entry(key).or_insert_with(|| Poll {
             key,
@@ -157,8 +157,8 @@ impl ConsumerContext for Assignments {
         }
     }
 
-    /// Must not call the consumer. After the last revocation of a closing consumer, librdkafka may
-    /// discard a request without a response, and the call would never return.
+    /// Tracks the new assignment. It must not call the consumer: after a closing consumer's last
+    /// revocation, librdkafka may discard the request, and the call would never return.
     fn post_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         let keys = |list: &TopicPartitionList| -> BTreeSet<Key> {
             list.elements().iter().map(|element| element.partition() as Key).collect()
@@ -191,7 +191,8 @@ impl ReaderTask {
         let mut config = client::config(&options.bootstrap, &options.client);
         config.set("group.id", settings::group_id(&options.topic));
         client::apply(&mut config, &settings::of_consumers(options));
-        // An experiment that sets `enable.auto.commit` gets librdkafka's behavior.
+        // Group members commit through `OrderedCommits`, unless the experiment sets
+        // `enable.auto.commit` and so leaves commits to librdkafka.
         let mut commits = None;
         if options.consumer.iter().all(|(key, _)| key != AUTO_COMMIT) {
             let interval_ms = config

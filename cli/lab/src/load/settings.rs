@@ -27,7 +27,7 @@ pub(crate) fn of_producers(options: &LoadOptions) -> Settings {
     [options.client.clone(), owned(&own), options.producer.clone()].concat()
 }
 
-/// Like [`of_producers`], for live readers and group members.
+/// The properties of the workload's consumers. A later entry overrides an earlier one.
 pub(crate) fn of_consumers(options: &LoadOptions) -> Settings {
     let own =
         [("auto.offset.reset", "earliest"), (COMMIT_INTERVAL, "1000"), (AUTO_COMMIT, "false")];

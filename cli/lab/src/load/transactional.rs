@@ -25,7 +25,7 @@ use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const ABORT_ONE_IN: u32 = 5;
-/// A backlog is split into transactions that fit into the client's queue.
+/// The maximum number of records per transaction, so that one fits into the client's queue.
 const TRANSACTION_RECORDS_MAX: usize = 50_000;
 const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
@@ -44,7 +44,7 @@ pub(super) struct TransactionalTask {
 }
 
 impl TransactionalTask {
-    /// Fails if the cluster does not support transactions.
+    /// Creates a transactional producer. Fails if the cluster does not support transactions.
     pub(super) async fn new(options: &LoadOptions, run: Run, index: usize) -> anyhow::Result<Self> {
         let interval_us = 1e6 * options.producers as f64 / f64::from(options.rate);
         let schedule = Schedule { clock: run.clock, first_us: 0.0, interval_us };

@@ -31,7 +31,7 @@ pub struct ApplicationReport {
     pub runs: Vec<ApplicationRun>,
     /// Whether some repeats were not run.
     pub interrupted: bool,
-    /// The limits that applied.
+    /// The experiment's upper bounds on stalls and latency.
     pub limits: Limits,
     /// Caveats: what this run did not test or could not observe.
     pub not_shown: Vec<NotShown>,
@@ -42,7 +42,7 @@ pub struct ApplicationReport {
 }
 
 impl ApplicationReport {
-    /// Combines the repeats of a plan. The last ones may be missing.
+    /// Builds the report from the completed repeats, which may be fewer than planned.
     pub fn new(plan: &Plan, runs: Vec<ApplicationRun>) -> Self {
         let interrupted = runs.len() < plan.repeats.len() * plan.systems.len();
         Self {
@@ -60,7 +60,7 @@ impl ApplicationReport {
         }
     }
 
-    /// The reasons of the repeats that decided the verdict.
+    /// Why the run did not pass, from the repeats that determined its verdict.
     pub fn reasons(&self) -> Vec<String> {
         self.with(self.verdict).flat_map(|it| it.reasons.clone()).collect()
     }
@@ -205,7 +205,7 @@ fn title(run: &ApplicationRun) -> String {
     format!("{}, repeat {}", run.name, run.repeat)
 }
 
-/// The counts of records and the times, in the order of the tables' columns.
+/// One repeat's record counts and latencies, in table column order.
 fn figures(run: &ApplicationRun) -> ([u64; 3], [Option<f64>; 4]) {
     let (it, write) = (&run.records, run.records.write_latency);
     let times = [

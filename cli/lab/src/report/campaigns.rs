@@ -1,4 +1,4 @@
-//! The summary table of campaigns: the cycles run for each kind of fault, and their results.
+//! The summary table of `janus lab run campaigns`: how often each fault was run, and the results.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ use history::Judgement;
 /// The maximum number of failed or inconclusive repeats that are listed.
 const TOLD_MAX: usize = 50;
 
-/// The repeats of one kind of fault so far.
+/// The accumulated results of running one fault experiment many times.
 pub struct Campaign {
     /// The results so far.
     pub report: Report,

@@ -42,7 +42,7 @@ impl Scale {
         percent(self.part(value))
     }
 
-    /// The width between two values.
+    /// The distance between two values on the axis, as an SVG width.
     pub(super) fn width(&self, from: f64, to: f64) -> String {
         percent((self.part(to) - self.part(from)).max(0.0))
     }

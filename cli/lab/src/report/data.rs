@@ -42,7 +42,7 @@ pub struct Report {
     pub systems: Vec<SystemReport>,
     /// Records that violate a guarantee.
     pub offending: Vec<OffendingOf>,
-    /// The events of the repeat with the most offending records.
+    /// The cluster events of the repeat in which the most records violated a guarantee.
     pub events: Vec<Event>,
     /// Caveats: skipped systems, and anything else that this run did not test.
     pub not_shown: Vec<NotShown>,
@@ -55,11 +55,11 @@ pub struct Report {
     /// When the last repeat ended, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub ended_ms: i64,
-    /// The machine that it ran on.
+    /// The machine that the experiment ran on.
     pub host: Host,
     /// The non-default settings of each system.
     pub settings: Vec<(String, Vec<(String, String)>)>,
-    /// Whether the limits apply only to Janus, as in all runs of earlier releases.
+    /// Whether only Janus must meet the stall and latency limits. True for older reports.
     #[serde(default = "always")]
     pub limits_only_janus: bool,
     /// The systems that could not take part, and why.
@@ -77,10 +77,10 @@ fn always() -> bool {
     true
 }
 
-/// One repeat with one system.
+/// The result of one repetition of the experiment on one system under test.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Run {
-    /// `raft` or `zookeeper`; `null` for a system without modes.
+    /// Janus's metadata mode, `raft` or `zookeeper`. `null` for other systems.
     pub mode: Option<String>,
     /// `janus`, or the ID of another system, such as `kafka-4.3`.
     pub system: String,
@@ -113,7 +113,7 @@ pub struct Run {
     pub admin_gap_ms: f64,
     /// The outage, broken down by failover phase.
     pub phases_ms: Phases,
-    /// The fields that were not observed, or only in part.
+    /// The names of the metrics that were not fully measured, and so are only lower bounds.
     #[serde(default)]
     pub unobserved: Unobserved,
     /// The duration of the stall that the fault caused, for the operations that the experiment
@@ -173,7 +173,7 @@ pub struct SystemReport {
     pub partitions: Vec<PartitionReport>,
     /// The violation counts, summed over all repeats.
     pub checks: Checks,
-    /// The checker's self-test in the first repeat.
+    /// Whether the checker detected a deliberately removed record in the first repeat.
     pub judge: Judge,
     /// The number of repeats in which the checker detected deliberately removed records, and the
     /// number tested.
@@ -183,7 +183,7 @@ pub struct SystemReport {
     /// The duration of the fault-induced stall in each repeat.
     #[serde(default)]
     pub outage_ms: Vec<f64>,
-    /// The fields that some repeat did not observe.
+    /// The names of the metrics that at least one repeat did not fully measure.
     #[serde(default)]
     pub unobserved: Unobserved,
     /// The cluster size and topic configuration, from the first repeat that could read them.
@@ -198,12 +198,12 @@ pub struct SystemReport {
     /// The effective faults, timeouts and settings. Earlier releases did not record them.
     #[serde(default)]
     pub conditions: Option<Conditions>,
-    /// The first repeat that did not pass, or else the median one.
+    /// The repeat shown as per-server timelines: the first that did not pass, or else the median.
     #[serde(default)]
     pub replayed: Option<Replayed>,
 }
 
-/// The repeat that the report replays.
+/// The repeat that the report shows as per-server timelines.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Replayed {
     /// The repeat's number.
@@ -227,7 +227,7 @@ pub struct MedianRepeat {
     pub until_s: Option<f64>,
     /// The repeat's longest stall of the operations that the experiment measures.
     pub gap_ms: f64,
-    /// How long before the fault the outage's stall began.
+    /// The part of the client's stall that preceded the fault.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
     pub phases_ms: Phases,
@@ -307,7 +307,7 @@ impl Report {
         self.runs.iter().filter(|run| run.verdict == verdict).count()
     }
 
-    /// The name of the system of a repeat.
+    /// The display name of the system that `run` tested.
     pub(super) fn name_of<'a>(&'a self, run: &'a Run) -> &'a str {
         self.systems.iter().find(|system| run.is_of(system)).map_or(&run.system, |it| &it.name)
     }
@@ -379,7 +379,7 @@ impl Run {
     /// Whether this repeat ran on `system`.
     pub fn is_of(&self, system: &SystemReport) -> bool {
         match self.system_id.as_str() {
-            // Reports from earlier releases have no `system_id`.
+            // Match by mode or system name, because older reports have no `system_id`.
             "" => *self.mode.as_ref().unwrap_or(&self.system) == system.id,
             id => id == system.id,
         }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use super::data::{Report, Run};
 use history::Judgement;
 
-/// One run among those that are exported together.
+/// One experiment's results within a CSV or JUnit export.
 pub(super) struct Part<'a> {
     /// The experiment's name.
     pub name: &'a str,

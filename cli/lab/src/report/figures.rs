@@ -242,7 +242,7 @@ pub(super) fn close_up(system: &SystemReport, repeat: &MedianRepeat) -> Markup {
     plot(height, all(inner.into_iter().chain(over)), &label, "0 18px 22px 20px", Some(of))
 }
 
-/// A row per phase, with a bar for each of its steps.
+/// Plots the outage's breakdown: a row per failover phase, with a bar for each step.
 pub(super) fn phases(systems: &[(&SystemReport, &CriticalPath)]) -> Markup {
     let steps = systems.iter().flat_map(|(_, path)| &path.steps.steps);
     let scale = Scale::linear(0.0, steps.map(|it| it.to_us as f64 / 1000.0).fold(1.0, f64::max));

@@ -1,4 +1,4 @@
-//! Reports of results in the format of the first release, which has none of the later fields.
+//! Tests that reports can be built from result files of the first release, which lack newer fields.
 
 use serde_json::{Value, json};
 

@@ -105,7 +105,8 @@ impl Requests {
         let gaps = std::mem::replace(&mut *lock(&self.gaps), Gaps::new(1));
         let phases = gaps.finish(self.clock.now_us());
         let silence = phases.last().and_then(|phase| phase.silences[0]);
-        // Copied, because a request that is being cancelled may still record its result.
+        // Clone the list, because a request that is being cancelled may still record its result in
+        // it.
         let writes = lock(&self.writes).clone();
         let spans_us = writes.iter().rev().scan(self.clock.now_us(), |end_us, it| {
             *end_us = it.accepted_us.unwrap_or(*end_us);
@@ -154,7 +155,7 @@ async fn ask_on_schedule(
         let (gaps, writes) = (gaps.clone(), writes.clone());
         let value = FIRST_VALUE + number;
         lock(&writes).push(Write { value, begin_us: clock.now_us(), accepted_us: None });
-        // The timeout limits the requests in flight to a hundred.
+        // Send without waiting for earlier requests. The timeout caps those in flight at 100.
         asked.spawn(async move {
             let changed = tokio::time::timeout(TIMEOUT, change(&bootstrap, &topic, value)).await;
             let mut gaps = lock(&gaps);

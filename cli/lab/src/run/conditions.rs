@@ -19,7 +19,7 @@ pub struct Conditions {
     pub timeouts: Vec<Timeout>,
     /// The server settings that the lab or the experiment changed.
     pub servers: BTreeMap<String, String>,
-    /// The size of the workload.
+    /// The workload's parameters by name, such as `rate` and `readers`.
     pub workload: BTreeMap<String, u32>,
     /// The preset of client properties, which explicit properties override.
     pub profile: Profile,

@@ -22,7 +22,8 @@ use crate::system::System;
 
 /// A server that has not responded since the fault counts as unresponsive after this time.
 const SILENCE: Duration = Duration::from_millis(500);
-/// A server that has responded since the fault may only be slow, so it gets a longer timeout.
+/// The probe timeout for a server that has responded since the fault. It is longer than `SILENCE`,
+/// because the server may only be slow.
 const LATE_SILENCE: Duration = Duration::from_secs(2);
 /// How long a broker that was not targeted may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -171,7 +172,8 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Call this before the servers are restored. Returns why the fault was not confirmed.
+    /// Stops probing. Returns a reason if the fault's effect could not be confirmed. Call it before
+    /// the servers are restored.
     pub(super) async fn end(mut self) -> Option<String> {
         self.over.send_replace(true);
         self.result().await
@@ -243,7 +245,7 @@ async fn responds_in_time(server: ServerId, address: &Bootstrap) -> bool {
     timeout(RESPONSE_TIMEOUT, responds(server, address)).await.unwrap_or(false)
 }
 
-/// False if the connection fails. Does not return while the server is paused.
+/// Probes a server. Returns false if the connection fails, and waits while the server is paused.
 async fn responds(server: ServerId, address: &Bootstrap) -> bool {
     if server.role == Role::Broker {
         // Send a request, because a proxy in front of a dead broker still accepts connections.

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 struct Usage {
     cpu_ticks: u64,
     resident_bytes: u64,
-    /// `None` for a process of another user.
+    /// The bytes written to disk. `None` for another user's process, whose counter is unreadable.
     written_bytes: Option<u64>,
 }
 
@@ -114,8 +114,8 @@ fn look(system: &dyn System, seen: &Mutex<Seen>, first: bool) {
     let samples = running.iter().filter_map(|&(role, pid)| Some((role, pid, usage(pid)?)));
     let samples: Vec<_> = samples.collect();
     let mut seen = lock(seen);
-    // After the first sample, a process may exit between being listed and being sampled. Pid 0
-    // means unknown.
+    // Mark the totals incomplete if a pid is unknown (0) or the first sample missed a process. A
+    // later miss only means that the process has just exited.
     seen.incomplete |=
         (first && samples.len() < running.len()) || running.iter().any(|(_, pid)| *pid == 0);
     seen.add(&samples, first);

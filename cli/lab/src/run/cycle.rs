@@ -13,14 +13,15 @@ use super::replay::Replay;
 use super::setup::Setup;
 use history::Judgement;
 
-/// One repeat with one system. Times in `_us` or `_s` count from the first fault.
+/// The result of one repetition of an experiment on one system. Times in `_us` or `_s` count from
+/// the first fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Cycle {
     /// The system's id, such as `raft`, `zookeeper` or `kafka-4.3`.
     pub system: String,
     /// The system's display name.
     pub name: String,
-    /// `null` for a system without modes.
+    /// Janus's metadata mode, `raft` or `zookeeper`. `null` for other systems.
     pub mode: Option<String>,
     /// The repeat number, starting at 1.
     pub repeat: u32,
@@ -44,7 +45,7 @@ pub struct Cycle {
     pub checks: Checks,
     /// The stalls that clients observed.
     pub gaps: Gaps,
-    /// How long before the fault the outage's stall began.
+    /// The part of the client's stall that preceded the fault.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
     pub phases_ms: Phases,
@@ -56,7 +57,7 @@ pub struct Cycle {
     pub timeline: Timeline,
     /// Individual acknowledgements around the first fault.
     pub close_up: CloseUp,
-    /// The result of the checker's self-test.
+    /// The checker's self-test: whether it detected a deliberately removed record.
     pub judge: Judge,
     /// The resource usage of the servers.
     pub cost: Cost,
@@ -64,7 +65,7 @@ pub struct Cycle {
     pub offending: Vec<Offending>,
     /// What happened in the cluster, in order.
     pub events: Vec<Event>,
-    /// The fields that were not observed, or only in part.
+    /// The names of the metrics that were not fully measured, and so are only lower bounds.
     #[serde(default)]
     pub unobserved: Unobserved,
     /// The server counts and topic configuration that the cluster reported.
@@ -124,8 +125,7 @@ pub struct Anomaly {
 }
 
 impl Cycle {
-    /// Adds the entries of `unobserved` that can be inferred from the other fields, because earlier
-    /// releases did not store it.
+    /// Infers which metrics were not fully measured, because older result files do not list them.
     pub(super) fn infer_unobserved(&mut self) {
         let has_no_result = self.faults.is_empty();
         let mut add = |missing: bool, names: &[&str]| {
@@ -156,7 +156,7 @@ impl Unobserved {
         self.0.extend(missing.then(|| name.to_owned()));
     }
 
-    /// The fields that any of several repeats did not observe.
+    /// The metrics that at least one of these repeats did not fully measure.
     pub fn of_any<'a>(all: impl Iterator<Item = &'a Self>) -> Self {
         Self(all.flat_map(|it| it.0.iter().cloned()).collect())
     }
@@ -179,17 +179,17 @@ impl Unobserved {
 /// The number of violations of each guarantee.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checks {
-    /// Sent, with an unknown outcome.
+    /// The number of records that were sent with an unknown outcome.
     pub unknown: u64,
-    /// Acknowledged, never read.
+    /// The number of acknowledged records that are missing from the log.
     pub lost: u64,
-    /// One record at two offsets.
+    /// The number of records that appear at more than one offset.
     pub duplicated: u64,
-    /// A later record before an earlier one.
+    /// The number of times that records were stored or consumed out of order.
     pub reordered: u64,
-    /// Read, never sent.
+    /// The number of records that were consumed but never produced.
     pub phantom: u64,
-    /// One offset with two values.
+    /// The number of offsets at which different records were observed.
     pub inconsistent: u64,
     /// Consumers that skipped records.
     pub skipped: u64,
@@ -204,7 +204,7 @@ pub struct Checks {
     pub changes_lost: u64,
 }
 
-/// The longest waits, in milliseconds.
+/// The longest client stalls and the cluster's recovery time, in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Gaps {
     /// The longest time between two acknowledgements of a partition.
@@ -221,19 +221,19 @@ pub struct Gaps {
 /// is 0. All are `null` if the servers reported no failover in that time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Phases {
-    /// Until the failure was detected.
+    /// The time taken to detect the failure.
     pub detect: Option<f64>,
-    /// Until a controller was elected.
+    /// The time taken to elect a controller.
     pub elect: Option<f64>,
-    /// Until the controller had loaded the metadata.
+    /// The time that the new controller took to load the metadata.
     pub load: Option<f64>,
-    /// Until the controller had elected new partition leaders.
+    /// The time that the controller took to elect new partition leaders.
     pub decide: Option<f64>,
-    /// Until the leader changes were committed.
+    /// The time taken to commit the leader changes to the metadata store.
     pub commit: Option<f64>,
-    /// Until the new leader had received the change.
+    /// The time that the leader change took to reach the new leader.
     pub publish: Option<f64>,
-    /// The rest of the outage, which `critical_path` divides further.
+    /// The rest of the outage, up to the first acknowledgement. `critical_path` breaks it down.
     pub first_ack: Option<f64>,
 }
 
@@ -264,16 +264,16 @@ pub struct Broken {
     pub at_s: f64,
     /// When the fault was healed.
     pub until_s: Option<f64>,
-    /// Why it had no effect, if it had none.
+    /// Why the fault had no effect. `None` if it took effect.
     pub without_effect: Option<String>,
 }
 
-/// One partition during a repeat.
+/// One partition's longest write stall, and whether a fault hit its leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Partition {
     /// The partition index.
     pub id: i32,
-    /// Whether a targeted server was its leader.
+    /// Whether a fault targeted the partition's leader.
     pub led: bool,
     /// The partition's longest write stall.
     pub gap_ms: f64,
@@ -309,7 +309,7 @@ pub struct CloseUp {
 pub struct Acks {
     /// The partition.
     pub id: i32,
-    /// Whether a targeted server was its leader.
+    /// Whether a fault targeted the partition's leader.
     pub led: bool,
     /// The acknowledgement times.
     pub acks_ms: Vec<f64>,
@@ -331,7 +331,7 @@ pub struct Judge {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordPosition {
     pub partition: i32,
-    /// The offset in that partition.
+    /// The record's offset, if known.
     pub offset: Option<i64>,
 }
 
@@ -371,7 +371,7 @@ pub struct Offending {
     /// The offset in the acknowledgement.
     pub offset: Option<i64>,
     pub value: u64,
-    /// When it was acknowledged.
+    /// When the lost record was acknowledged, in seconds since the first fault.
     pub acked_s: Option<f64>,
     /// The partition's leader when the record was acknowledged.
     pub broker: Option<i32>,

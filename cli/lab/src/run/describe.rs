@@ -4,7 +4,7 @@ use cluster::ServerId;
 
 use crate::experiment::{Act, Disk, Fault, FaultTarget, Lasting, Way};
 
-/// A fault as the experiment defines it: `at 1 s for 2 s: killed the leader of partition 0`.
+/// Describes a planned fault, such as `at 1 s for 2 s: killed the leader of partition 0`.
 pub(super) fn define(fault: &Fault, session_ms: u32) -> String {
     let seconds = |value: f64| (value * 1000.0).round() / 1000.0;
     let mut text = format!("at {}", fault.at_s);

@@ -1,4 +1,4 @@
-//! The critical path of a repeat's outage, as results store it.
+//! The stored explanation of an outage: the chain of server events that determined its duration.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +33,8 @@ impl CriticalPath {
             Measure::Admin => (critical_path::of_admin_requests(events, outage), None),
             _ => (critical_path::of_writes(events, partition, outage), Some(partition.index)),
         };
-        // If the failure was detected by a timeout, the broker left its client connections open, so
-        // clients also have to time out.
+        // Pick the client settings that bound the wait. If a timeout detected the failure, the
+        // broker left its connections open, so clients also had to time out.
         let settings = match path.of(Phase::Detect).any(|it| !it.settings.is_empty()) {
             true => ["socket.timeout.ms", "topic.metadata.refresh.interval.ms"],
             false => ["retry.backoff.max.ms", "reconnect.backoff.max.ms"],

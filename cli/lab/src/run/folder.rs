@@ -203,7 +203,7 @@ impl Folder {
         })
     }
 
-    /// Saves a repeat with the user's application.
+    /// Saves the events recorded from the user's application in one repeat.
     pub(super) fn keep_application_history(
         &self,
         system: &str,

@@ -45,7 +45,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(super) struct Injected {
     pub what: String,
     pub servers: Vec<ServerId>,
-    /// When the experiment scheduled it. Faults that are due together are injected one by one.
+    /// The fault's scheduled start time. Faults with the same time are injected one by one.
     pub due_us: u64,
     pub at_us: u64,
     /// The servers whose pause ended with this fault, and when.
@@ -72,7 +72,7 @@ pub(super) enum Notice<'a> {
     Begins { what: &'a str, transient: bool },
     /// A non-transient fault is fully applied. Sent once per such fault.
     Applied,
-    /// Servers are restored.
+    /// A fault has ended. The text describes the result.
     Ended(&'a str),
 }
 
@@ -95,7 +95,7 @@ pub(super) struct Injector<'a> {
     switch: Option<Switch>,
     network: NetworkFaults<'a>,
     endpoints: Endpoints,
-    /// Shared with the faults that run in the background.
+    /// The faults currently in effect, shared with background tasks such as a rolling restart.
     active: Arc<Mutex<ActiveFaults>>,
     /// The faults, by number, during which a server accessed its faulty disk.
     disk_accesses: BTreeSet<(usize, ServerId)>,
@@ -296,8 +296,8 @@ impl<'a> Injector<'a> {
             self.switch = Some(Switch::begin(self.system.as_ref(), *old)?);
         }
         if let Some(step) = fault.during {
-            // The metadata freeze of a mode switch is short, so the other targets were resolved in
-            // advance.
+            // Wait for the mode switch to reach `step`, then add the targeted controllers. Other
+            // targets were resolved in advance, because the switch's metadata freeze is short.
             let switch = self.switch.as_mut().context("no mode switch is in progress")?;
             switch.reach(step).await?;
             servers.extend(fault.whom.iter().filter_map(|whom| switch.controller(*whom)));
@@ -389,12 +389,13 @@ impl<'a> Injector<'a> {
                 self.set_disks(&injected.servers)?;
                 let mut idle = injected.servers.clone();
                 idle.retain(|id| !self.disk_accesses.contains(&(number, *id)));
-                // Every broker must have written. Controllers and ZooKeeper servers may stay idle.
+                // The disk fault counts as ineffective if no target wrote, or a targeted broker did
+                // not. Controllers and ZooKeeper servers may be idle.
                 if idle == injected.servers || idle.iter().any(|id| id.role == Role::Broker) {
                     let why = format!("nothing was written to the disk of {}", names(&idle));
                     injected.without_effect.get_or_insert(why);
                 }
-                // A server may exit when its disk fails.
+                // Restart any server that exited because its disk failed.
                 self.start(&injected.servers).await?;
             }
             Act::Cut(_) | Act::Delay { .. } | Act::Throttle { .. } => {
@@ -434,7 +435,8 @@ impl<'a> Injector<'a> {
         let mut has_application = self.has_application(&fault.from);
         if fault.from.is_empty() {
             from.extend(self.system.server_ids());
-            // Clients reach an isolated server, but not an isolated region other than their own.
+            // Cut the application's links only if the fault isolates a region. Clients can still
+            // reach a single isolated server.
             has_application = self.experiment.application.region.is_some()
                 && fault.whom.iter().any(|it| it.region().is_some());
         }
@@ -543,7 +545,7 @@ async fn send(system: &dyn System, server: ServerId, signal: Signal) -> Result<(
 /// A description of a completed fault, and the reason if its effect was not confirmed.
 type Completed = (String, Option<String>);
 
-/// Injects a fault that runs to completion.
+/// Runs a rolling restart, a broker replacement or a mode switch to completion.
 async fn go_through(
     system: &dyn System,
     act: Act,
@@ -551,7 +553,8 @@ async fn go_through(
     endpoints: &Endpoints,
     active: &Mutex<ActiveFaults>,
 ) -> Result<Completed> {
-    // Stopping or starting a server would cut short a fault that keeps it paused or down.
+    // Waits until no other fault keeps the server paused or down, because restarting it would end
+    // that fault early.
     let released = |server: ServerId| async move {
         while lock(active).process(server) != Process::Running {
             tokio::time::sleep(PAUSE).await;
@@ -599,7 +602,8 @@ pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> 
             Err(missing) if Instant::now() >= deadline => {
                 bail!("timed out after {} s: {missing}", limit.as_secs())
             }
-            // Checking a large cluster is expensive, and must not slow its recovery down.
+            // Back off for as long as the check took, so that polling does not slow down the
+            // recovery of a large cluster.
             Err(_) => tokio::time::sleep(asked.elapsed().clamp(PAUSE, PAUSE_MAX)).await,
         }
     }

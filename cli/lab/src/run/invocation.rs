@@ -9,11 +9,11 @@ pub struct Invocation {
     pub experiment: String,
     /// The value of `--mode`.
     pub mode: String,
-    /// The values of `--beside`.
+    /// The systems to compare with Janus (`--beside`).
     pub beside: Vec<String>,
     /// All other arguments, except `--only`.
     pub options: Vec<String>,
-    /// The value of `--only`.
+    /// The number of the single repeat to run (`--only`).
     pub only: Option<u32>,
     /// The command after `--`.
     #[serde(default)]
@@ -35,8 +35,7 @@ impl Invocation {
         words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
     }
 
-    /// The command for one repeat. `mode` is the one in which Janus was, if the repeat ran on
-    /// Janus.
+    /// The command that reruns one repeat. `mode` is its metadata mode, if it ran on Janus.
     pub fn of_repeat(&self, repeat: u32, mode: Option<&str>) -> Self {
         let same = Self { only: Some(repeat), ..self.clone() };
         match mode {

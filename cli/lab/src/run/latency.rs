@@ -18,7 +18,7 @@ pub struct Latencies {
     /// The latency of metadata changes through a broker. A failed change lasts until a later one
     /// succeeds.
     pub admin: Option<Latency>,
-    /// The links of a topology that had traffic in both directions.
+    /// The round-trip times of the simulated links that had traffic in both directions.
     pub links: Vec<RoundTrip>,
 }
 

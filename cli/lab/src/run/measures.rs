@@ -113,7 +113,7 @@ pub(super) fn close_up(
     CloseUp { from_ms: round(from_ms), to_ms: round(to_ms), partitions }
 }
 
-/// Milliseconds with one decimal.
+/// Converts microseconds to milliseconds with one decimal.
 pub(super) fn ms(us: u64) -> f64 {
     round(us as f64 / 1000.0)
 }

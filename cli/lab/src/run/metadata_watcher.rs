@@ -33,7 +33,7 @@ pub(super) struct Hit {
     pub transient: bool,
 }
 
-/// What the brokers have reported so far.
+/// The leaders, leader epochs and committed offsets that the brokers have reported so far.
 #[derive(Debug, Default)]
 pub(super) struct Said {
     /// Maps a partition and leader epoch to the leader and the time it was first observed.

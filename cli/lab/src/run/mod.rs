@@ -123,7 +123,7 @@ pub enum Moment<'a> {
     Told {
         /// The system's id.
         system: &'a str,
-        /// The repeat.
+        /// The repeat number, starting at 1.
         repeat: u32,
         /// The message.
         what: &'a str,
@@ -141,7 +141,7 @@ pub struct Results {
     pub began: jiff::ZonedDateTime,
     /// The duration of the run.
     pub took: Duration,
-    /// The host that it ran on.
+    /// The machine that the experiment ran on.
     pub host: Host,
     /// The repeats, in execution order.
     pub cycles: Vec<Cycle>,

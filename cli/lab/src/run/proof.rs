@@ -48,8 +48,8 @@ pub(super) fn prove(
         judged.missing.iter().filter(|it| !verdict.missing.contains(it)).collect();
     let exactly = matches!(new.as_slice(), [one] if one.value == removed.value)
         && judged.lost.count == verdict.lost.count + 1;
-    // Any other new finding is a false positive. Without a final read, a loss cannot be told from a
-    // skip.
+    // List the findings that removing the record may cause; any other is a false positive. Without
+    // a final read, a loss cannot be told from a skip.
     let expected: &[&str] = if final_read == FinalRead::Complete && verdict.skipped.count == 0 {
         &["lost"]
     } else {

@@ -1,5 +1,5 @@
-//! Reads the servers' flight recorders throughout a repeat, because a killed server loses its
-//! events.
+//! Polls each server's flight recorder (its in-memory event buffer) during an experiment, because a
+//! killed server loses its events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,15 +24,15 @@ const READ_INTERVAL: Duration = Duration::from_millis(50);
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
-/// The limit on the events of one process. Routine events may take half of it.
+/// The maximum number of events kept per process. Events of normal operation may fill half of it.
 const EVENTS_MAX: usize = 100_000;
 /// Beyond this many samples of one process, every second one is dropped.
 const SAMPLES_MAX: usize = 4096;
 
-/// What the servers recorded, in microseconds of the run.
+/// The servers' recorded events. Times are in microseconds since the run started.
 #[derive(Debug, Default)]
 pub(super) struct Recording {
-    /// In chronological order.
+    /// The events of all servers, in chronological order.
     pub events: Vec<Recorded>,
     pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
     /// Whether events are known to be missing.
@@ -40,7 +40,7 @@ pub(super) struct Recording {
 }
 
 impl Recording {
-    /// Adds the ends of pauses, which a server cannot record itself.
+    /// Adds an event for each SIGCONT, which the resumed server cannot record itself.
     pub(super) fn with_resumptions(mut self, faults: &[Injected]) -> Self {
         let resumed = faults.iter().flat_map(|it| &it.resumed);
         let recording =
@@ -89,7 +89,7 @@ impl Collector {
         Self { is_ending, task }
     }
 
-    /// Reads each server once more. `None` if no server has a recorder that responded.
+    /// Polls each server a last time and returns all events. `None` if no server responded.
     pub(super) async fn end(mut self) -> Option<Recording> {
         self.is_ending.store(true, Ordering::Relaxed);
         self.task.join_next().await?.ok().filter(|it| !it.events.is_empty())

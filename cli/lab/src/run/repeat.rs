@@ -61,13 +61,13 @@ pub(super) struct Repeat<'a> {
     pub number: u32,
     pub seed: u64,
     pub topics: &'a Topics,
-    /// The limits that apply to this system.
+    /// The upper bounds on stalls and latency that this system must meet.
     pub limits: Limits,
 }
 
 /// The observations of clients and checkers, from which the verdict is derived.
 struct Evidence {
-    /// The cluster's mode before the first fault.
+    /// The cluster's metadata mode (raft or ZooKeeper) before the first fault.
     mode: Option<Mode>,
     load: LoadReport,
     faults: Vec<Injected>,

@@ -1,4 +1,5 @@
-//! Reduces a recording to the report's replay: one timeline (lane) of bounded size per server.
+//! Condenses the recorded server events into one bounded timeline per server, which the HTML report
+//! plays back.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +11,18 @@ use super::inject::Injected;
 use super::measures::round;
 use super::recording::Recording;
 
-/// The replay starts this long before the first fault.
+/// How long before the first fault the report's timelines start.
 const LEAD_IN_US: u64 = 1_000_000;
 /// The maximum number of events per timeline. Those nearest to the outage are kept.
 const EVENTS_MAX: usize = 60;
-/// The approximate number of samples and heartbeats in a lane, both during and outside the outage.
+/// The approximate number of replica samples and heartbeats kept per server, both during and
+/// outside the outage.
 const SAMPLES: u64 = 40;
 /// An event that repeats within this time is shown once.
 const REPETITION_MS: f64 = 1000.0;
 
-/// One repeat over time. Times are in milliseconds since the fault that caused the outage.
+/// The per-server timelines that the report plays back. Times are in milliseconds since the fault
+/// that caused the outage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Replay {
     /// The partition whose replicas are shown.
@@ -47,7 +50,7 @@ pub struct Lane {
     pub replica: Vec<(f64, bool, i32, i64, i64)>,
 }
 
-/// The inputs of a replay, in microseconds of the run.
+/// The data from which the timelines are built. Times are in microseconds since the run started.
 pub(super) struct Sources<'a> {
     pub recording: Option<&'a Recording>,
     pub faults: &'a [Injected],

@@ -18,7 +18,8 @@ const BATCH_PREFIX_BYTES: usize = 12;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Range {
     Whole,
-    /// From the highest log start offset, because each replica applies retention on its own.
+    /// Compare from the highest log start offset, because each replica applies retention on its
+    /// own.
     Retained,
 }
 

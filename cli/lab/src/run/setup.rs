@@ -11,14 +11,14 @@ use crate::system::System;
 /// The topic settings that determine the durability of an acknowledged record.
 pub const DURABILITY_KEYS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
-/// What the cluster reported before the first fault. `None` is unknown.
+/// The cluster's size and topic configuration before the first fault. `None` means unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
     pub cluster_id: Option<String>,
-    /// Brokers that clients can use.
+    /// The number of brokers that clients can use.
     pub brokers: Option<usize>,
     pub controllers: Option<usize>,
-    /// Servers of the ensemble.
+    /// The number of ZooKeeper servers.
     pub zookeepers: Option<usize>,
     /// The partition count of all topics.
     pub cluster_partitions: Option<usize>,
@@ -26,7 +26,7 @@ pub struct Setup {
     pub partitions: Option<usize>,
     /// The lowest replica count among the test topic's partitions.
     pub replication_factor: Option<usize>,
-    /// [`DURABILITY_KEYS`] and the keys that the experiment sets, as far as they were reported.
+    /// The topic's reported values of [`DURABILITY_KEYS`] and of the keys that the experiment sets.
     pub topic_config: BTreeMap<String, String>,
 }
 

@@ -108,7 +108,7 @@ impl Supervisor {
         if was_active { self.reconcile() } else { Ok(()) }
     }
 
-    /// Stops the application, and waits until all its requests are in the history.
+    /// Stops the application, and waits until the proxy has recorded all its requests.
     pub(super) async fn stop(self) {
         self.terminate(Signal::Stop).await;
         self.proxy.close().await;

@@ -23,7 +23,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The prefix of the controller log lines that report a mode switch step.
 const WORDS: &str = "Switch to generation ";
 
-/// A mode switch in progress.
+/// A switch between ZooKeeper mode and raft mode that is in progress.
 #[derive(Debug)]
 pub(super) struct Switch {
     /// Kills the command that is waiting for the switch.
@@ -90,7 +90,7 @@ impl Switch {
     /// The controller that a fault target refers to, if any.
     pub(super) fn controller(&self, whom: FaultTarget) -> Option<ServerId> {
         let copying = self.reached.iter().rev().find(|(step, _)| step == "copying");
-        // Until the new controller is elected, it could be any of the others.
+        // Until the new controller is elected, fall back to any controller but the old one.
         let other = self.logs.iter().map(|log| log.server).find(|server| *server != self.old);
         match whom {
             FaultTarget::OldController => Some(self.old),

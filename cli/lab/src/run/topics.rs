@@ -15,7 +15,7 @@ use crate::system::System;
 /// The maximum length of the experiment's name within a topic name, which is limited to 249
 /// characters.
 const NAME_LENGTH_MAX: usize = 100;
-/// Partitions of one idle topic.
+/// The partition count of each idle topic, which exists only to make the cluster larger.
 const IDLE_TOPIC_PARTITIONS: u32 = 1000;
 /// How long the end of a repeat waits for its topic to be deleted.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -61,8 +61,8 @@ impl Weighing<'_> {
         broken.extend(self.stopped.iter().cloned());
         broken.extend(self.faults.iter().filter_map(|fault| fault.failed.clone()));
         let bystander = self.faults.iter().find_map(|fault| Some((fault, fault.bystander?)));
-        // The lab cannot restore a broker that a command hit by mistake, and the cluster is not to
-        // blame.
+        // Do not fail an unhealthy cluster if a fault command hit the wrong broker, which the lab
+        // cannot restore.
         if let Some(error) = self.unhealthy.filter(|_| bystander.is_none()) {
             broken.push(format!("the cluster did not recover: {error:#}"));
         }

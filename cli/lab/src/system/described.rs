@@ -49,7 +49,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;
 /// The maximum length of a system ID, which is used in file names.
 const ID_LENGTH_MAX: usize = 50;
-/// Ids that reports use for Janus.
+/// System IDs that an external cluster cannot use, because reports use them for Janus.
 const RESERVED_IDS: [&str; 5] = ["janus", "raft", "raft-2", "zookeeper", "zookeeper-2"];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -147,7 +147,7 @@ impl Described {
         };
         let mut shell = Command::new("sh");
         shell.args(["-c", &command]).current_dir(&self.folder).kill_on_drop(true);
-        // Files, not pipes: a server that is started in the background keeps its output open.
+        // Capture output in files: a server started in the background would keep a pipe open.
         let (stdout, stderr) = (NamedTempFile::new()?, NamedTempFile::new()?);
         shell.stdin(Stdio::null()).stdout(stdout.reopen()?).stderr(stderr.reopen()?);
         let status = tokio::time::timeout(COMMAND_TIMEOUT, shell.status()).await;
@@ -281,7 +281,7 @@ impl System for Described {
         let pids = lock(&self.pids);
         let pid = |id: &i32| {
             let (all, pid) = (pids.as_ref()?.values(), *pids.as_ref()?.get(id)?);
-            // Two brokers cannot share a process, so the `pid` command is wrong.
+            // Report a pid that several brokers share as unknown (0): the `pid` command is wrong.
             Some(if all.filter(|it| **it == pid).count() > 1 { 0 } else { pid })
         };
         let brokers = self.file.brokers.iter();

@@ -27,14 +27,14 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum session timeout of the local ZooKeeper ensemble.
 const ENSEMBLE_SESSION_MIN_MS: u32 = 1000;
 
-/// A Janus cluster in one of its modes.
+/// A Janus cluster in ZooKeeper mode or raft mode.
 #[derive(Debug)]
 pub struct Janus {
     mode: Mode,
     cluster: LocalCluster,
     options: UpOptions,
     session_ms: u32,
-    /// Whether the experiment switches the mode.
+    /// Whether the experiment switches between ZooKeeper mode and raft mode.
     switches: bool,
     topology: Topology,
     /// The cluster's temporary directory, deleted on drop.
@@ -57,7 +57,7 @@ impl Janus {
         let election = equal.map(|it| (ELECTION, it.max(ENSEMBLE_SESSION_MIN_MS)));
         let timeouts = timeouts.into_iter().chain(session).chain(election).chain([REBALANCE_DELAY]);
         let timeouts = timeouts.map(|(key, value)| (key.to_owned(), value.to_string()));
-        // Of two entries for a key, the later one counts.
+        // Collect into a map, so that the last value of each key wins.
         let set: BTreeMap<String, String> =
             timeouts.chain(experiment.cluster.set.pairs()).collect();
         let controllers = experiment.cluster.controllers as i32;
@@ -128,7 +128,7 @@ impl System for Janus {
     }
 
     fn timeouts(&self) -> Vec<Timeout> {
-        // The defaults are those of `janus up`.
+        // Timeouts that the experiment does not set fall back to the defaults of `janus up`.
         let of =
             |purpose, key, default_ms| Timeout::of(&self.options.set, purpose, key, default_ms);
         let mut ensemble = of(Timeout::CONTROLLER, ENSEMBLE, 3000);
@@ -273,7 +273,8 @@ impl System for Janus {
             if self.cluster.state()?.mode == to {
                 return Ok(to);
             }
-            // The switch is rejected while a server that it needs is down.
+            // Retry until the deadline: a mode switch is rejected while a server that it needs is
+            // down.
             if Instant::now() >= deadline {
                 bail!("not in {to} mode after {} s: {}", limit.as_secs(), ended.said);
             }

@@ -32,7 +32,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct ApacheKafka {
     options: KafkaOptions,
     session_ms: u32,
-    /// `None` while the cluster is stopped.
+    /// The running Kafka processes. `None` while the cluster is stopped.
     cluster: Mutex<Option<KafkaCluster>>,
     network: Option<Network<ServerId>>,
     topology: Topology,
@@ -58,7 +58,7 @@ impl ApacheKafka {
                     ("controller.quorum.fetch.timeout.ms", "3000"),
                 ],
             ),
-            // ZooKeeper grants no session shorter than two of its ticks, which last 2 s.
+            // Use 4 s, ZooKeeper's minimum session timeout (two ticks of 2 s).
             (KafkaRelease::Kafka39, true) => (4000, &[("zookeeper.session.timeout.ms", "4000")]),
         };
         let settings = [("min.insync.replicas", "2")].iter().chain(timeouts);
@@ -274,7 +274,7 @@ impl System for ApacheKafka {
         let servers = self.servers().map_err(|error| format!("{error:#}"))?;
         for (server, pid) in &servers {
             if pid.is_none() {
-                // A restarted Kafka 3 broker exits while its previous ZooKeeper session is still
+                // Start it again: a Kafka 3 broker exits if its previous ZooKeeper session is still
                 // alive.
                 self.start(*server).await.map_err(|error| format!("{error:#}"))?;
                 return Err(format!("{server} has exited"));

@@ -78,10 +78,10 @@ pub trait System: Send + Sync {
     /// The broker session timeout.
     fn session_ms(&self) -> u32;
 
-    /// Its failure detection timeouts, as far as they are known.
+    /// The system's known failure detection timeouts.
     fn timeouts(&self) -> Vec<Timeout>;
 
-    /// The servers that it will have, and the faults that it supports. Known before it starts.
+    /// The system's servers and supported faults. Available before it starts.
     fn capabilities(&self) -> Capabilities;
 
     /// Starts an empty cluster and waits until it serves requests.
@@ -91,7 +91,7 @@ pub trait System: Send + Sync {
     /// not running.
     async fn down(&self) -> Result<()>;
 
-    /// `HOST:PORT,...` of its brokers.
+    /// The cluster's bootstrap servers.
     fn bootstrap(&self) -> Result<Bootstrap>;
 
     /// Every server, with its pid if it is running.
@@ -119,7 +119,7 @@ pub trait System: Send + Sync {
         None
     }
 
-    /// The description, if the lab controls the cluster through the user's commands.
+    /// The description file of an external cluster that is controlled through shell commands.
     fn description(&self) -> Option<&Description> {
         None
     }

@@ -1,4 +1,5 @@
-//! Checks a history. A finding names a cause only if the history contains the evidence for it.
+//! Checks an application's history (its recorded Kafka traffic) for anomalies. A finding names a
+//! cause only if the history has evidence for it.
 
 mod pipeline;
 mod reads;
@@ -13,7 +14,7 @@ use crate::event::{Entry, Event, Expectations, FindingKind, History, Log, Partit
 
 pub use verdict::{Cause, Finding, Latency, Verdict};
 
-/// The history, indexed for the checks of all partitions.
+/// The application's recorded events, indexed for the per-partition checks.
 #[derive(Default)]
 struct Evidence<'a> {
     expected: Expectations,
@@ -49,7 +50,7 @@ pub fn check(history: &History) -> Verdict {
             unread = Some(format!("{partition} was not read back"));
         }
     }
-    // Missing output proves nothing if the application had no chance to finish.
+    // Report missing output only if the recording is complete and all input was read.
     let has_finished = verdict.incomplete.is_empty() && unread.is_none();
     pipeline::check(&evidence, &deliveries, has_finished, &mut verdict);
     verdict.write_latency = Latency::of(write_waits);

@@ -37,7 +37,8 @@ pub(super) fn check(
     if open.iter().any(|key| !outputs.contains_key(key)) {
         verdict.incomplete.push(format!("{output} has records of an open transaction"));
     }
-    // The producer's own duplicates and losses also show in the output, and have their own causes.
+    // Note the duplicates and losses already blamed on the producer, because they also show in the
+    // output topic.
     let has = |kind| verdict.findings.iter().any(|it| it.kind == kind);
     let (has_duplicates, has_losses) = (has(FindingKind::Duplicated), has(FindingKind::Lost));
     for (partition, events) in evidence.partitions.iter().filter(|(it, _)| evidence.is_input(it)) {

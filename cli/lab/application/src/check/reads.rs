@@ -54,7 +54,8 @@ pub(super) fn check(
     {
         verdict.incomplete.push(format!("{partition} has lost some of the lab's input"));
     }
-    // An application with an input may read other topics only once, to restore its state.
+    // Expect continuous reads only of the input topic, if there is one. The application may read
+    // other topics just once, to restore its state.
     let is_followed =
         !starts.is_empty() && (evidence.expected.input.is_none() || evidence.is_input(partition));
     for (stored, delivery) in log.records.iter().zip(&mut deliveries) {

@@ -13,7 +13,7 @@ fn partition(topic: &str) -> Partition {
     Partition(topic.into(), 0)
 }
 
-/// A history with one event per second.
+/// A test's sequence of application events, one second apart.
 struct Run(History);
 
 impl Run {
@@ -90,7 +90,7 @@ impl Run {
         self
     }
 
-    /// Checks the history after a round trip through its file form.
+    /// Serializes and parses the events, then runs the checker on them.
     fn verdict(self) -> Verdict {
         let mut text = Vec::new();
         crate::file::write(&self.then(Event::End).0, &mut text).unwrap();

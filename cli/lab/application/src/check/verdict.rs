@@ -1,4 +1,4 @@
-//! The result of checking a history.
+//! The result of checking an application's recorded Kafka traffic.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::event::FindingKind;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// With `acks=0`, a record counts as acknowledged once it is sent.
+    /// The number of acknowledged records. With `acks=0`, every sent record counts.
     pub acknowledged: u64,
     /// Records that were sent but never acknowledged.
     pub unacknowledged: u64,
@@ -66,7 +66,7 @@ impl Verdict {
         }
     }
 
-    /// Why the history does not pass.
+    /// The reasons why the application did not pass the checks.
     pub fn reasons(&self) -> Vec<String> {
         let failures = self.findings.iter().filter(|it| !it.allowed).map(Finding::to_string);
         failures.chain(self.incomplete.iter().cloned()).collect()

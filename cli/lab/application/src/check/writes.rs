@@ -133,8 +133,8 @@ impl Checker<'_> {
 
     fn find_lost(&mut self, mut copies: HashMap<Digest, usize>) {
         let (log, mut claimed) = (self.log, HashSet::new());
-        // If two writes were acknowledged with one offset, the later one has replaced the earlier
-        // one.
+        // Go from newest to oldest: if two writes were acknowledged at one offset, the older was
+        // lost.
         for write in self.writes.iter().rev() {
             let (at_us, batch) = write.last;
             let is_lost = match write.offset.map(|offset| (offset, log.at(offset))) {
@@ -223,8 +223,8 @@ impl Checker<'_> {
     fn measure(&mut self, stale_waits: &BTreeMap<u64, u64>) -> Vec<u64> {
         let (expected, mut latencies) = (&self.evidence.expected, Vec::new());
         for write in self.writes {
-            // A producer without a connection sends nothing, so only the timestamp shows when the
-            // record was created.
+            // Measure from the record's timestamp if that precedes its first send, because a
+            // disconnected producer buffers records where the proxy cannot see them.
             let created_ms = u64::try_from(write.timestamp.saturating_sub(expected.start_unix_ms));
             let from_us =
                 write.first.sent_us.min(created_ms.unwrap_or(u64::MAX).saturating_mul(1000));

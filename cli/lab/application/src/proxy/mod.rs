@@ -118,7 +118,7 @@ impl Proxy {
         self.shared.open_connections.available_permits() < CONNECTIONS_MAX
     }
 
-    /// Closes all connections, and waits until their requests are in the history.
+    /// Closes all connections, and waits until their requests have been recorded.
     pub async fn close(mut self) {
         self.listeners.shutdown().await;
         let _ = self.shared.open_connections.acquire_many(CONNECTIONS_MAX as u32).await;

@@ -1,4 +1,5 @@
-//! Turns the frames of one connection into events, and replaces the brokers' addresses.
+//! Records one proxied connection's requests and responses as events, and rewrites broker addresses
+//! to point at the proxy.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -280,7 +281,8 @@ impl<'a> Session<'a> {
                 let Some(mut response) = response.filter(|it| it.error_code == 0) else {
                     return Ok(None);
                 };
-                // Another system may offer versions that the proxy cannot decode.
+                // Advertise only the API versions that the proxy can decode. The broker may offer
+                // more.
                 response.api_keys.retain_mut(|api| {
                     let known = ApiKey::try_from(api.api_key).ok().and_then(kafka::find_served);
                     api.max_version = known.map_or(-1, |it| it.max.min(api.max_version));
@@ -347,7 +349,7 @@ impl<'a> Session<'a> {
         for topic in &request.topic_data {
             for data in &topic.partition_data {
                 let bytes = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
-                // Brokers accept only one batch per partition.
+                // Record only the first batch, because brokers accept only one per partition.
                 let Some((range, header)) = records::batches(&bytes).next().transpose()? else {
                     continue;
                 };

@@ -1,4 +1,4 @@
-//! The effective conditions of each system, and how they differ.
+//! The report section that lists each system's faults, timeouts and settings, and how they differ.
 
 use std::collections::BTreeMap;
 

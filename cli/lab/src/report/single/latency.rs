@@ -1,4 +1,4 @@
-//! Latency percentiles, elections, and the measured round trips of a topology.
+//! The report sections on latency percentiles, elections, and round-trip times between servers.
 
 use maud::{Markup, html};
 

@@ -1,4 +1,4 @@
-//! The page of one experiment. Every sentence follows from the data.
+//! The HTML report of one experiment. Its findings are generated from the results.
 //!
 //! `verdict` has the result and its evidence, `results` the measurements, and `setup` the
 //! conditions.

@@ -1,4 +1,5 @@
-//! The replay's controls, and each critical path as a table. `replay.js` draws the lanes.
+//! The report section that plays back a failover: its controls, and a table of each outage's steps.
+//! `replay.js` draws the per-server timelines.
 
 use maud::{Markup, PreEscaped, html};
 

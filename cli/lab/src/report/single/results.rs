@@ -21,7 +21,8 @@ impl Single<'_> {
             return html! {};
         }
         let due_per_s = self.experiment.load.rate * self.experiment.load.partitions;
-        // In a shorter window, the schedule alone would make the throughput vary.
+        // Make the window span enough records and transactions that the send schedule alone does
+        // not make the throughput vary.
         let transaction_s = f64::from(self.experiment.load.transaction_ms) / 1000.0;
         let window_s = (WINDOW_RECORDS / f64::from(due_per_s.max(1))).max(5.0 * transaction_s);
         let step_s = medians.iter().map(|(_, it)| it.timeline.step_s).fold(0.001, f64::max);

@@ -10,7 +10,7 @@ use crate::report::data::SystemReport;
 use crate::report::page::{command, facts, lead, section};
 use crate::run::{DURABILITY_KEYS, shown_value};
 
-/// `key=value`, separated by commas.
+/// Renders properties as comma-separated `key=value` pairs.
 pub(super) fn properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
     html! {
         @for (index, (key, value)) in all.into_iter().enumerate() {

@@ -16,7 +16,7 @@ const RECORDS_SHOWN: usize = 100;
 /// The maximum number of repeats listed with their reason.
 const REPEATS_SHOWN: usize = 20;
 
-/// A field of the JSON document, its title, its explanation and its value.
+/// A counter in the report: its JSON field name, title, explanation and getter.
 type Count = (&'static str, &'static str, &'static str, fn(&SystemReport) -> u64);
 
 const TOTALS: [Count; 2] = [

@@ -12,7 +12,8 @@ use super::data::{NotShown, Report, Run, SystemReport, median, together};
 use crate::experiment::Measure;
 use history::Judgement;
 
-/// Ratios up to this count as no difference. The threshold was fixed before any run.
+/// The largest ratio between raft and ZooKeeper mode's stalls that counts as no difference. It was
+/// chosen before any run.
 const BAND: f64 = 1.2;
 /// With fewer repeats than this, a comparison is inconclusive even if their results agree.
 const REPEATS_MIN: usize = 4;
@@ -20,7 +21,7 @@ const REPEATS_MIN: usize = 4;
 /// The final report of the standard suite.
 #[derive(Debug, Clone, Serialize)]
 pub struct Suite {
-    /// Always `suite`.
+    /// The experiment name in the JSON report, which is always `suite`.
     pub experiment: &'static str,
     /// The combined verdict of all experiments.
     pub verdict: Judgement,
@@ -61,13 +62,13 @@ pub struct Compared {
     pub low: f64,
     /// The upper bound of the ratio's 95 % confidence interval.
     pub high: f64,
-    /// Whether the modes differ.
+    /// Whether the stalls in raft mode and ZooKeeper mode differ significantly.
     pub answer: Answer,
     /// The number of conclusive repeats per mode.
     pub repeats: usize,
 }
 
-/// Whether two modes differ.
+/// Whether the stalls in raft mode and ZooKeeper mode differ significantly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Answer {
@@ -89,7 +90,7 @@ fn answer(low: f64, high: f64, repeats: usize) -> Answer {
 }
 
 impl Compared {
-    /// `None` if either mode has no conclusive repeat.
+    /// Compares raft with ZooKeeper mode. Returns `None` if either has no conclusive repeat.
     fn of(report: &Report) -> Option<Self> {
         let gaps = |id: &str| -> Option<&[f64]> {
             let system: &SystemReport = report.systems.iter().find(|system| system.id == id)?;

@@ -64,7 +64,7 @@ pub struct Plot {
     pub series: Vec<Series>,
 }
 
-/// One metric of one system. The lists have an entry for each point.
+/// One metric of one system. The lists have an entry for each value of the varied setting.
 #[derive(Debug, Clone, Serialize)]
 pub struct Series {
     /// The system's id.
@@ -73,7 +73,7 @@ pub struct Series {
     pub name: String,
     /// The results of the conclusive repeats that observed the metric.
     pub samples: Vec<Vec<f64>>,
-    /// `null` where there is no sample.
+    /// The median for each value of the varied setting. `null` where there is no sample.
     pub medians: Vec<Option<f64>>,
     /// The ZooKeeper ensemble's median memory or CPU time. `null` for other metrics, or without
     /// ZooKeeper.
@@ -195,7 +195,8 @@ impl Plot {
 }
 
 impl SweepReport {
-    /// Combines the reports of the sweep's values, in their order. The last ones may be missing.
+    /// Combines one report per value of the varied setting. An interrupted sweep lacks the last
+    /// ones.
     pub fn new(
         experiment: &Experiment,
         sweep: &Sweep,

@@ -53,7 +53,7 @@ impl Plot {
 }
 
 impl SweepReport {
-    /// The plot for the page.
+    /// Renders the plot for embedding in the HTML report.
     pub(super) fn chart(&self, of: &Plot) -> Markup {
         let label =
             format!("{} against {}. The table has the values.", of.metric.words()[1], self.setting);

@@ -20,7 +20,7 @@ use crate::system::System;
 
 const LEADERS_INTERVAL: Duration = Duration::from_millis(200);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
-/// Beyond this many unacknowledged records, the input pauses.
+/// The number of unacknowledged records at which the input producer pauses.
 const PENDING_MAX: usize = 50_000;
 
 /// Produces numbered records to `application.input` until it is finished or dropped.
@@ -30,8 +30,8 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Returns when every partition has a record, so that the application always starts with a
-    /// backlog.
+    /// Starts the input producer. Returns once every partition has a record, so that the
+    /// application always starts with a backlog.
     pub(super) async fn start(
         system: &dyn System,
         experiment: &Experiment,

@@ -32,7 +32,7 @@ const QUIET_US: u64 = 2_000_000;
 pub(super) struct Observed {
     pub history: History,
     pub faults: Vec<Injected>,
-    /// Failures that are not in the history.
+    /// Failures that the recorded traffic does not show, such as a cluster that did not recover.
     pub failures: Vec<String>,
 }
 
