@@ -1,5 +1,6 @@
-//! The image of `deploy/docker` in real containers: its own compose file in both modes, and files that were
-//! written for images of Kafka. `make containers` makes the images and runs this as root.
+//! Tests the `deploy/docker` image in real containers, with its own compose file in both modes and
+//! with files written for Kafka's images. `make containers` builds the images and runs this as
+//! root.
 
 mod project;
 mod single;
@@ -13,10 +14,10 @@ use tests::{Program, eventually, report};
 const TOPIC: &str = "--topic orders";
 /// How many records are written while a container is killed.
 const RECORDS: u32 = 1500;
-/// Between two of them.
+/// The interval between two produced records.
 const PACE: Duration = Duration::from_millis(4);
 
-/// Three servers: a container dies under load, comes back, and all restart.
+/// Checks that a three-broker cluster survives a container kill under load, and a full restart.
 fn survives(project: &Project, brokers: [&str; 3]) {
     let [first, ..] = brokers;
     let create = "--create --if-not-exists --partitions 3 --replication-factor 3 \
@@ -132,7 +133,7 @@ fn a_file_for_apaches_image() {
         "{versions}"
     );
 
-    // Programs of other people, from outside.
+    // Check that third-party clients work from outside the containers.
     let listed = Program::new("kcat").words("-b localhost:29092 -L -t orders").success();
     assert!(listed.contains("topic \"orders\" with 1 partitions"), "{listed}");
 

@@ -1,4 +1,4 @@
-//! One compose file that runs, under a name of its own; gone with everything when it is dropped.
+//! A running compose project with its own name. Its containers and volumes are removed on drop.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,13 +10,13 @@ pub(crate) struct Project {
     files: Vec<PathBuf>,
 }
 
-/// `podman WORDS`
+/// Builds a `podman` command with these whitespace-separated arguments.
 pub(crate) fn podman(words: &str) -> Program {
     Program::new("podman").words(words)
 }
 
 impl Project {
-    /// Starts what the files in `deploy/docker` describe, and waits until brokers answer.
+    /// Starts these compose files of `deploy/docker`, and waits until the brokers respond.
     pub(crate) fn up(name: &'static str, files: &[&str]) -> Self {
         let folder = std::fs::canonicalize("../deploy/docker").unwrap();
         let secret = folder.join("secret");
@@ -33,18 +33,18 @@ impl Project {
         self.name
     }
 
-    /// What the container of a service is called.
+    /// The container name of a compose service.
     pub(crate) fn container(&self, service: &str) -> String {
-        // `container_name` of the one file that has it.
+        // Only the service `broker` sets `container_name`. The others get compose's default name.
         if service == "broker" { service.to_owned() } else { format!("{}_{service}_1", self.name) }
     }
 
-    /// Runs one of Kafka's tools in a service's container, as a health check does; its stdout.
+    /// Runs a Kafka tool in a service's container, as a health check does, and returns its stdout.
     pub(crate) fn tool(&self, service: &str, tool: &str, arguments: &str) -> String {
         self.exec(service, tool, arguments).success()
     }
 
-    /// Lines that are written to it become records.
+    /// Starts a console producer in a service's container. Each line of its stdin becomes a record.
     pub(crate) fn producer(&self, service: &str, arguments: &str) -> Background {
         self.exec(service, "kafka-console-producer.sh", arguments).start()
     }
@@ -55,14 +55,14 @@ impl Project {
         program.words(cluster).words(arguments)
     }
 
-    /// Stops every container in order and starts it again.
+    /// Stops every container gracefully and starts it again.
     pub(crate) fn restart(&self) {
         self.compose("stop").success();
         self.compose("start").success();
         self.ready();
     }
 
-    /// Waits until every container that runs a broker answers.
+    /// Waits until the broker of every container responds.
     pub(crate) fn ready(&self) {
         for container in self.brokers() {
             eventually("a broker that answers", || {
@@ -99,7 +99,7 @@ impl Drop for Project {
                 report(format!("--- {container}\n{}{}", log.stdout, log.stderr));
             }
         }
-        // What is left shows in the next run.
+        // Ignore errors: the next run reveals any leftovers.
         let _ = self.compose("down --volumes");
     }
 }

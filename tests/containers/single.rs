@@ -8,7 +8,7 @@ use crate::project::podman;
 struct Container(String);
 
 impl Container {
-    /// `run`: a `podman run` command without the image.
+    /// Starts a container. `run` is a `podman run` command without the image.
     fn start(run: Program) -> Self {
         Self(run.words("--detach janus").success().trim().to_owned())
     }

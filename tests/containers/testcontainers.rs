@@ -1,4 +1,5 @@
-//! The Testcontainers modules for Kafka start the image through Podman's socket and exchange a record.
+//! The Testcontainers modules for Kafka start the image through Podman's socket and exchange a
+//! record.
 //!
 //! `tests/setup/testcontainers` installs the modules and builds the programs in `modules`.
 
@@ -31,7 +32,7 @@ fn exchange(name: &str, program: Program) -> String {
         .variable("TESTCONTAINERS_HOST_OVERRIDE", "localhost")
         // Python otherwise assumes Docker in Docker when the tests themselves run in a container.
         .variable("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
-        // Both would pull an image.
+        // Disable the Testcontainers features that would pull an image.
         .variable("TESTCONTAINERS_RYUK_DISABLED", "true")
         .variable("TESTCONTAINERS_CHECKS_DISABLE", "true")
         .success();

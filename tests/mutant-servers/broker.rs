@@ -1,4 +1,4 @@
-//! The broker, with the mutant that the environment names.
+//! A broker binary that enables the mutant (deliberate bug) named in the environment.
 
 #[path = "../../broker/src/main.rs"]
 mod server;

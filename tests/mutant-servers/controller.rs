@@ -1,4 +1,4 @@
-//! The controller, with the mutant that the environment names.
+//! A controller binary that enables the mutant (deliberate bug) named in the environment.
 
 #[path = "../../controller/src/main.rs"]
 mod server;

@@ -34,7 +34,7 @@ const TOOLS: [(&str, &str); 19] = [
 pub const QUICK_JVM: &str = "-XX:+IgnoreUnrecognizedVMOptions -XX:+UnlockDiagnosticVMOptions \
                              -XX:-BytecodeVerificationRemote -XX:-UsePerfData";
 
-/// `kcat WORDS` (librdkafka).
+/// Builds a `kcat` (librdkafka) command with these whitespace-separated arguments.
 pub fn kcat(words: &str) -> Program {
     Program::new("kcat").words(words)
 }
@@ -70,7 +70,7 @@ impl JavaClient {
         Self { class, directory }
     }
 
-    /// `java CLASS WORDS`
+    /// Builds the `java` command that runs this class with the arguments in `words`.
     pub fn program(&self, words: &str) -> Program {
         java(Some(self.directory.path())).words(self.class).words(words)
     }

@@ -41,7 +41,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Every test runs in each of them.
+    /// Both metadata modes. Tests run in each of them.
     pub const ALL: [Self; 2] = [Self::Raft, Self::ZooKeeper];
 }
 
@@ -74,8 +74,8 @@ pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     }
 }
 
-/// For slow broker-only tests without faults. Runs in raft mode, and in both modes under
-/// `make soak`.
+/// Like [`with_cluster`], for slow broker-only tests without faults. Runs only in raft mode, except
+/// under `make soak`.
 pub fn with_any_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_wanted).take(crate::sized(1, 2)) {
         with_cluster_in(mode, settings, &test);
@@ -119,7 +119,7 @@ fn judge(begin: Instant, cluster: Cluster, test: impl FnOnce(&Cluster)) {
     report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
 }
 
-/// `JANUS_TEST_MODE` restricts tests to one mode, for debugging.
+/// Whether to run tests in `mode`. `JANUS_TEST_MODE` restricts them to one mode, for debugging.
 pub(crate) fn is_wanted(mode: &Mode) -> bool {
     std::env::var("JANUS_TEST_MODE").is_ok_and(|wanted| wanted == mode.to_string())
         || std::env::var_os("JANUS_TEST_MODE").is_none()
@@ -131,7 +131,7 @@ pub(crate) fn is_wanted(mode: &Mode) -> bool {
 fn next_port() -> u16 {
     static CLUSTERS: AtomicU16 = AtomicU16::new(0);
     let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |it| it.parse().unwrap());
-    // No test runs more than two clusters at once.
+    // Alternate between two port blocks per test: no test runs more than two clusters at once.
     10_050 + (slot * 2 + CLUSTERS.fetch_add(1, Ordering::Relaxed) % 2) % 20 * 1000
 }
 
@@ -180,7 +180,8 @@ impl Cluster {
                 if let Ok(text) = std::fs::read_to_string(&path) {
                     let mut text = text.replace("@DATA@", &data.display().to_string());
                     if name == "server.properties" {
-                        // The fixture's records are older than the default retention.
+                        // Disable retention: the fixture's records are older than the default
+                        // limit.
                         text += "\nlog.retention.ms=-1\n";
                         for setting in LONG_TIMEOUTS {
                             // Turn the old value into a comment: a duplicate key is an error.
@@ -226,7 +227,7 @@ impl Cluster {
         self.data().join(format!("broker-{broker}")).join("data")
     }
 
-    /// `janus --data DIR WORDS`
+    /// Builds a `janus` command for this cluster: `janus --data DIR WORDS`.
     pub fn janus(&self, words: &str) -> Program {
         self.janus_of(&binaries(), words)
     }
@@ -242,7 +243,7 @@ impl Cluster {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("janus {words}: {error}: {text}"))
     }
 
-    /// `kcat -b BOOTSTRAP WORDS`
+    /// Builds a `kcat` command for this cluster: `kcat -b BOOTSTRAP WORDS`.
     pub fn kcat(&self, words: &str) -> Program {
         kcat(&format!("-b {} {words}", self.bootstrap))
     }
@@ -281,7 +282,7 @@ impl Cluster {
         });
     }
 
-    /// `janus status -o json`, of a cluster in any state.
+    /// The output of `janus status -o json`, even if the cluster is unhealthy.
     pub fn status(&self) -> Value {
         let status = self.janus("status -o json").run();
         let parsed = serde_json::from_str(&status.stdout);
@@ -362,8 +363,8 @@ impl Drop for Cluster {
             eprintln!("what is left of it: {}", self.folder().display());
         }
         if !keep {
-            // The logs have been checked, and a graceful shutdown takes seconds. This fails if no
-            // server runs.
+            // Kill the servers: the logs have been checked, and a graceful shutdown takes seconds.
+            // Ignore the status, which is a failure if no server runs.
             self.janus("kill all").run();
         }
         let down = self.janus(if keep { "down" } else { "down --wipe --yes" }).run();

@@ -114,8 +114,8 @@ fn run_in_modes(name: &str, modes: &[Mode], setup: Setup, test: impl FnOnce(&Mac
     modes.iter().copied().filter(is_wanted).for_each(|mode| run_inside(name, mode));
 }
 
-/// The inner process is killed when this thread exits, which also removes its servers, networks and
-/// mounts.
+/// Reruns the test in new namespaces. That process is killed when this thread exits, which also
+/// removes its servers, networks and mounts.
 fn run_inside(name: &str, mode: Mode) {
     let mut folder = tempfile::tempdir().unwrap();
     let status = Command::new("setpriv")
@@ -141,7 +141,8 @@ pub struct Machines {
     pub mode: Mode,
     /// `HOST:PORT,...` of the brokers.
     pub bootstrap: Bootstrap,
-    /// Removed by the outer process, which does not see what is mounted there.
+    /// The test's directory. The process outside the namespaces removes it, as it sees no mounts
+    /// there.
     folder: PathBuf,
     secure: bool,
     servers: RefCell<BTreeMap<(usize, String), Child>>,
@@ -214,7 +215,7 @@ impl Machines {
         self.follow(number, "start");
     }
 
-    /// Replaces a machine's copy of its directory of the deployment.
+    /// Copies a machine's generated deployment files to it, replacing the earlier ones.
     pub fn copy_files(&self, number: usize) {
         let (own, root) = (self.deployment().join("hosts").join(host(number)), self.root(number));
         run(&format!("rm -rf {}{COPIED}", root.display()));
@@ -330,7 +331,7 @@ impl Machines {
 
         for binary in ["janus", "janus-broker", "janus-controller"] {
             let place = root.join("usr/local/bin").join(binary);
-            // The host may have a symlink at this path.
+            // Remove the file first, because the host may have a symlink at this path.
             let _ = fs::remove_file(&place);
             File::create(&place).unwrap();
             let binary = binaries().join(binary);

@@ -36,7 +36,7 @@ pub fn read(page: &str) -> String {
 struct Block {
     /// The nearest heading above it.
     heading: String,
-    /// What follows the opening fence.
+    /// The text after the opening fence, such as the language.
     info: String,
     code: String,
 }

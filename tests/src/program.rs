@@ -89,13 +89,13 @@ impl Program {
         self
     }
 
-    /// The file that it reads from stdin.
+    /// Redirects stdin from a file.
     pub fn input_from(mut self, path: &Path) -> Self {
         self.input_file = Some(path.to_owned());
         self
     }
 
-    /// The file that its stdout goes to.
+    /// Redirects stdout to a file.
     pub fn output_to(mut self, path: &Path) -> Self {
         self.output_file = Some(path.to_owned());
         self
@@ -136,7 +136,7 @@ impl Program {
             let stdin = child.stdin.take();
             let write = async {
                 if let Some(mut stdin) = stdin {
-                    // The process may exit without reading all input.
+                    // Ignore write errors: the process may exit without reading all input.
                     let _ = stdin.write_all(&self.input).await;
                 }
             };
@@ -278,7 +278,7 @@ impl Background {
 
 impl Drop for Background {
     fn drop(&mut self) {
-        // The process may have exited already.
+        // Ignore errors: the process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -42,7 +42,7 @@ impl Cluster {
         assert!(failed.is_empty(), "failed in {} mode: {}", self.mode, failed.join(", "));
     }
 
-    /// Deleting `__consumer_offsets` also deletes the groups.
+    /// Deletes all topics, including `__consumer_offsets`, which deletes the groups too.
     fn delete_topics_and_groups(&self) {
         let topics = self.json("topics list --internal");
         let names = topics.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());

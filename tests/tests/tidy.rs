@@ -469,7 +469,7 @@ fn packages() -> BTreeMap<String, Vec<String>> {
 struct Modules {
     /// The crate root. Its re-exports can be imported without naming their module.
     root: String,
-    /// (path of the module, text)
+    /// The module path and source text of each file.
     files: Vec<(Vec<String>, String)>,
 }
 
@@ -557,7 +557,7 @@ fn files() -> impl Iterator<Item = String> {
                 true if name == "target" || name == "janus-data" || name == "__pycache__" => {}
                 true if name.starts_with('.') && name != ".cargo" => {}
                 true => walk(path, found),
-                // In a linked worktree this is a file.
+                // Skip `.git`, which is a file in a linked worktree.
                 false if name == ".git" => {}
                 false => found.push(path),
             }

@@ -31,7 +31,7 @@ pub fn is_requested(connect: &str, marker: &Path, timeout: Duration) -> bool {
     }
 }
 
-/// `None` unless `connect` is a single server on loopback.
+/// Resolves a ZooKeeper connect string. Returns `None` unless it is a single server on loopback.
 fn loopback_addresses(connect: &str) -> Option<Vec<SocketAddr>> {
     let servers = config::address::ConnectString::parse(connect).ok()?.servers;
     let [server] = &servers[..] else { return None };
@@ -52,7 +52,8 @@ mod tests {
         let marker = directory.path().join("marker");
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let running = format!("localhost:{}/kafka", server.local_addr().unwrap().port());
-        // The local port of a connection is reserved, and nothing listens on it.
+        // Use a connection's local port as a closed port: it is reserved, and nothing listens on
+        // it.
         let client = TcpStream::connect(server.local_addr().unwrap()).unwrap();
         let missing = client.local_addr().unwrap().to_string();
         assert!(!is_requested(&missing, &marker, POLL_INTERVAL));

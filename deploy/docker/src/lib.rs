@@ -1,4 +1,4 @@
-//! What the image has beside Janus's programs, so that it can stand where an image of Kafka stood.
+//! The entry point and tools that make the Janus image a drop-in replacement for Kafka's images.
 //!
 //! ```text
 //! plan        which programs a container starts, and with which settings   (a function)

@@ -1,9 +1,9 @@
-//! What a container starts: from the variables of Kafka's images to settings of Janus's programs.
+//! Decides which servers a container starts, and their settings, from the environment variables of
+//! Kafka's images.
 //!
-//! Kafka's server is one process with one or two roles, and with ZooKeeper every broker can be the
-//! controller. Janus has a program for each role. All that variables say reaches both programs as it
-//! stands; decided here is only what Kafka's images fill in, and what two programs need and one does
-//! not.
+//! A Kafka server is one process with one or two roles, and with ZooKeeper any broker can be the
+//! controller. Janus has one binary per role. Both receive the variables unchanged. This module
+//! adds only the defaults of Kafka's images, and the settings needed to run as two processes.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -13,59 +13,60 @@ use config::{Key, Role, Setting, Settings, Source, Usage, parse_host_port, setti
 
 use crate::quorum::InitialQuorum;
 
-/// The controller's port, where nothing names one.
+/// The default port of the controller listener.
 const CONTROLLER_PORT: u16 = 9093;
 const INTER_BROKER: &str = "inter.broker.listener.name";
-/// What internal topics have in the sample files of Kafka, with which some images begin.
+/// The internal topic settings that are 1 in Kafka's sample configs, which some images use as
+/// defaults.
 const ONE_REPLICA: [Setting<i32>; 3] = [
     setting!("offsets.topic.replication.factor"),
     setting!("transaction.state.log.replication.factor"),
     setting!("transaction.state.log.min.isr"),
 ];
 
-/// What is known about a container beside its settings.
+/// The inputs to [`plan()`] other than the server settings.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// The role that the container's command names.
     pub role: Option<Role>,
-    /// Variables are those of Bitnami's image, which begins with Kafka's sample file.
+    /// Whether the variables follow Bitnami's image, whose defaults are Kafka's sample config.
     pub bitnami: bool,
     pub host_name: String,
     /// This container's own address, where it is known.
     pub address: Option<String>,
     /// Whether a host that the settings name is this container.
     pub is_here: Option<fn(&str) -> bool>,
-    /// Where data lies that no setting gives a place.
+    /// The data directory to use if the settings name none.
     pub data: PathBuf,
     pub initial_quorum: InitialQuorum,
 }
 
-/// What a container starts.
+/// The servers that a container starts, and how they authenticate.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
-    /// In the order in which they start.
+    /// The servers to run, in start order.
     pub programs: Vec<Program>,
-    /// How this container's programs and those of others know each other.
+    /// How this container's servers authenticate to the rest of the cluster.
     pub trust: Trust,
 }
 
-/// One program, and what it is told beside the variables.
+/// One server process, and the settings that it gets in addition to the environment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Program {
     pub role: Role,
     pub settings: Vec<(&'static str, String)>,
-    /// Folders for its data; each gets one inside that is this program's own.
+    /// The base data directories. The server gets its own subdirectory in each.
     pub data: Vec<PathBuf>,
 }
 
-/// What proves to servers that they belong to one cluster.
+/// How the servers of a cluster authenticate each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// The settings say it.
+    /// Authentication is left to the user's settings.
     Given,
-    /// Nobody else is in this cluster, so a secret can be made here.
+    /// The container is the whole cluster, so it generates its own secret.
     OwnSecret,
-    /// Nothing: whoever reaches a server can act as one.
+    /// No authentication: any client that reaches a server can act as a server.
     Anybody,
 }
 
@@ -77,12 +78,13 @@ struct Endpoint {
     port: u16,
 }
 
-/// The plan for a container. Wrong settings are left to the programs, which say what is wrong.
+/// Decides which servers the container starts. Invalid settings are left for the servers to report.
 pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
     let container = Container::new(settings, facts);
     let roles = roles(settings, facts.role);
     let both = roles.len() == 2;
-    // One controller may serve many brokers; their internal topics have more replicas then.
+    // A single controller may serve many brokers, so assume a single broker only if the internal
+    // topics have one replica.
     let single = settings.get(ONE_REPLICA[0]) == 1 || container.fills_in(ONE_REPLICA[0]);
     let expects_controllers = facts.initial_quorum == InitialQuorum::Standalone
         && settings.get(setting!("controller.quorum.bootstrap.servers")).len() > 1;
@@ -92,7 +94,8 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
         () if has(settings, setting!("janus.cluster.secret.file")) => Trust::Given,
         () if settings.get(setting!("janus.insecure")) => Trust::Given,
         () if alone => Trust::OwnSecret,
-        // Kafka has no controller port in this mode, so an open one would be a surprise. The servers ask for a secret.
+        // Let the servers require a secret: Kafka has no controller port in ZooKeeper mode, so
+        // users of a secured cluster would not expect an open one.
         () if container.zookeeper && container.has_secured_listener() => Trust::Given,
         () => Trust::Anybody,
     };
@@ -108,7 +111,7 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
     Plan { programs: roles.into_iter().map(program).collect(), trust }
 }
 
-/// The controller first: a broker needs one.
+/// The roles to start, with the controller first because the broker needs it.
 fn roles(settings: &Settings, command: Option<Role>) -> Vec<Role> {
     if let Some(role) = command {
         return vec![role];
@@ -116,19 +119,20 @@ fn roles(settings: &Settings, command: Option<Role>) -> Vec<Role> {
     match settings.get(setting!("process.roles"))[..] {
         ["broker"] => vec![Role::Broker],
         ["controller"] => vec![Role::Controller],
-        // Brokers on ZooKeeper name no role: each of them can be the controller.
+        // Start both by default: Kafka brokers in ZooKeeper mode set no role, and any can be the
+        // controller.
         _ => vec![Role::Controller, Role::Broker],
     }
 }
 
-/// A container's settings, as far as they decide about others.
+/// The container settings from which other settings are derived.
 struct Container<'a> {
     settings: &'a Settings,
     facts: &'a Facts,
-    /// Nobody said anything: as with Apache's image, a server for this machine.
+    /// Whether the user configured nothing. As in Apache's image, the broker then serves localhost.
     untouched: bool,
     zookeeper: bool,
-    /// Where the server listens, or would as a Kafka image.
+    /// The configured listeners, or those that a Kafka image would default to.
     listeners: Vec<Endpoint>,
     advertised: Vec<Endpoint>,
     /// The controller's listener, whether or not `listeners` has it.
@@ -140,7 +144,8 @@ impl<'a> Container<'a> {
         let advertised = endpoints(settings, setting!("advertised.listeners"));
         let listeners = match settings.is_set(setting!("listeners")) || advertised.is_empty() {
             true => endpoints(settings, setting!("listeners").allow_static()),
-            // As the images of Apache and Confluent do it: the same ports, on every interface.
+            // Listen on the advertised ports on every interface, as the Apache and Confluent images
+            // do.
             false => {
                 advertised.iter().map(|it| Endpoint { host: String::new(), ..it.clone() }).collect()
             }
@@ -166,7 +171,7 @@ impl<'a> Container<'a> {
         }
     }
 
-    /// Whether the images of Kafka set this key of internal topics to 1.
+    /// Whether Kafka's images would default this internal topic setting to 1.
     fn fills_in(&self, key: Setting<i32>) -> bool {
         let is_used = <&Key>::from(key).usage == Usage::Used;
         (self.untouched || self.facts.bitnami) && !self.settings.is_set(key) && is_used
@@ -195,7 +200,7 @@ impl<'a> Container<'a> {
             setting!("controller.quorum.voters").into(),
         ];
         if both && !known.into_iter().any(|key| has(self.settings, key)) {
-            // The controller in this container knows the others.
+            // Bootstrap from this container's controller, which knows the other controllers.
             let host = specific(&self.control.host).unwrap_or("127.0.0.1");
             settings.push((known[0].name, format!("{host}:{}", self.control.port)));
         }
@@ -211,14 +216,15 @@ impl<'a> Container<'a> {
     fn controller(&self) -> Program {
         let advertised = self.advertised.iter().find(|it| it.name == self.control.name);
         let advertised = advertised.cloned().unwrap_or_else(|| self.advertised_control());
-        // The controller gets no listener of the broker: it would need to know where clients reach those.
+        // Omit the broker's listeners, for which the controller would need advertised addresses.
         let mut settings = vec![
             ("process.roles", "controller".to_owned()),
             ("listeners", self.control.to_string()),
             ("advertised.listeners", advertised.to_string()),
         ];
         if !has(self.settings, setting!(INTER_BROKER)) {
-            // Controllers look there whether a broker is alive, and Janus's guess would be the first listener.
+            // Name the listener on which controllers probe broker liveness. Janus would default to
+            // the first.
             settings.push((INTER_BROKER, self.inter_broker().to_owned()));
         }
         let map = setting!("listener.security.protocol.map").allow_static();
@@ -247,7 +253,7 @@ impl<'a> Container<'a> {
         name.unwrap_or_else(|| self.settings.get(setting!("security.inter.broker.protocol")))
     }
 
-    /// Where others reach this controller: as the voters call it, else where brokers reach the broker.
+    /// The controller's advertised endpoint: its entry in the voter list, or else a reachable host.
     fn advertised_control(&self) -> Endpoint {
         let founders = if self.zookeeper { Vec::new() } else { self.voters() };
         let mut voters = self.settings.get(setting!("controller.quorum.voters"));
@@ -263,7 +269,8 @@ impl<'a> Container<'a> {
         let name = self.inter_broker();
         let broker = self.advertised.iter().find(|it| it.name.eq_ignore_ascii_case(name));
         let candidates = [Some(&self.control), broker].into_iter().flatten();
-        // Files for ZooKeeper publish no port of a controller, so others reach it only inside the containers' network.
+        // In ZooKeeper mode, accept only this container's own addresses: such compose files publish
+        // no controller port, so it is reachable only on the container network.
         let is_here = self.facts.is_here.filter(|_| self.zookeeper);
         let is_reached = |host: &&str| !is_loopback(host) && is_here.is_none_or(|it| it(host));
         let host = candidates.filter_map(|it| specific(&it.host)).find(is_reached);
@@ -272,7 +279,8 @@ impl<'a> Container<'a> {
         Endpoint { host, ..self.control.clone() }
     }
 
-    /// Who founds the quorum, from whichever variable says it. Without any, this container does.
+    /// The initial quorum voters, from whichever variable sets them. Defaults to this container
+    /// alone.
     fn voters(&self) -> Vec<String> {
         let list =
             |key: Setting<List>| self.settings.get(key).into_iter().map(str::to_owned).collect();
@@ -294,13 +302,14 @@ impl<'a> Container<'a> {
                 let own = advertised.cloned().unwrap_or_else(|| self.reachable_control());
                 vec![format!("{id}@{}", own.address())]
             }
-            // The IDs of the bootstrap servers are unknown. The controller logs what to set.
+            // Return no voters: the bootstrap servers' IDs are unknown. The controller logs what to
+            // set.
             _ => Vec::new(),
         }
     }
 }
 
-/// Host and port of a voter, of `ID@HOST:PORT`.
+/// The host and port of voter `id` in a list of `ID@HOST:PORT` entries.
 fn voter(voters: Vec<&str>, id: i32) -> Option<(String, u16)> {
     let id = id.to_string();
     let mine = voters.into_iter().filter_map(|it| it.split_once('@')).find(|it| it.0.trim() == id);
@@ -324,7 +333,7 @@ fn has(settings: &Settings, key: impl Into<&'static Key>) -> bool {
     settings.text(key).is_some_and(|value| !value.is_empty())
 }
 
-/// A host that stands for one interface, not for all of them.
+/// Returns `host` unless it is a wildcard for all interfaces.
 fn specific(host: &str) -> Option<&str> {
     (!["", "0.0.0.0", "::"].contains(&host)).then_some(host)
 }

@@ -1,12 +1,12 @@
-//! The variables that say which controllers form the first quorum.
+//! Parses the environment variables that define the initial controller quorum.
 
 use anyhow::{Result, bail};
 
-/// The options of `kafka-storage.sh format`, as in Apache's compose files.
+/// The variable with the options of `kafka-storage.sh format`, as in Apache's compose files.
 pub const FORMAT_ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
-/// The value of `--initial-controllers`, as in Bitnami's image.
+/// The variable with the value of `--initial-controllers`, as in Bitnami's image.
 pub const INITIAL_CONTROLLERS: &str = "KAFKA_INITIAL_CONTROLLERS";
-/// Kafka's other options, each of which takes a value.
+/// The options of `kafka-storage.sh format` that are ignored. Each takes a value.
 const IGNORED_OPTIONS: [&str; 8] =
     ["--cluster-id", "-t", "--config", "-c", "--feature", "-f", "--release-version", "-r"];
 
@@ -19,7 +19,7 @@ pub enum InitialQuorum {
     Standalone,
     /// `ID@HOST:PORT` of each voter.
     Voters(Vec<String>),
-    /// It waits to be added to an existing quorum.
+    /// The controller waits to be added to an existing quorum.
     Join,
 }
 
@@ -33,16 +33,16 @@ pub struct OtherOptions {
 }
 
 impl InitialQuorum {
-    /// Reads the values of both variables.
+    /// Parses the values of [`INITIAL_CONTROLLERS`] and [`FORMAT_ARGUMENTS`].
     pub fn parse(
         initial_controllers: &str,
         format_arguments: &str,
     ) -> Result<(Self, OtherOptions)> {
-        // No error repeats a word: the value of --add-scram has a password.
+        // Errors must not quote the arguments: the value of --add-scram contains a password.
         let Some(words) = shlex::split(format_arguments) else {
             bail!("{FORMAT_ARGUMENTS}: a quote is not closed");
         };
-        // YAML folds a list that has one voter per line into "a, b".
+        // Rejoin words around commas: YAML folds a list with one voter per line into "a, b".
         let lists = words.chunk_by(|left, right| left.ends_with(',') || right.starts_with(','));
         let words: Vec<String> = lists.map(|list| list.concat()).collect();
         let mut words = words.iter().map(String::as_str).enumerate();
@@ -95,7 +95,7 @@ impl InitialQuorum {
         Ok((quorum, others))
     }
 
-    /// Drops the directory IDs: controllers tell each other theirs.
+    /// Parses a voter list, dropping the directory IDs, which controllers exchange themselves.
     fn voters(list: &str) -> Self {
         let voter = |entry: &str| match entry.rsplit_once(':') {
             Some((voter, last)) if last.parse::<u16>().is_err() => voter.to_owned(),

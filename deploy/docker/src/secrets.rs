@@ -6,15 +6,16 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use config::LITERAL_VARIABLES;
 
-/// Where those images expect key stores and password files.
+/// Where the Apache and Confluent images expect key stores and password files.
 pub const DIRECTORY: &str = "/etc/kafka/secrets";
 
-/// Replaces each `KAFKA_SSL_*_FILENAME` by a location, and each `KAFKA_SSL_*_CREDENTIALS` by the password in that file.
+/// Replaces each `KAFKA_SSL_*_FILENAME` by a location, and each `KAFKA_SSL_*_CREDENTIALS` by the
+/// password in that file.
 pub fn translate(
     variables: impl Iterator<Item = (String, String)>,
     directory: &Path,
 ) -> Result<Vec<(String, String)>> {
-    // A password file has no escapes.
+    // Extend the list of variables that are read literally, because password files have no escapes.
     let (literal, variables): (Vec<_>, Vec<_>) =
         variables.partition(|it| it.0 == LITERAL_VARIABLES);
     let mut literal: Vec<String> = literal.into_iter().map(|it| it.1).collect();
@@ -23,7 +24,8 @@ pub fn translate(
         Ok(match name.rsplit_once('_').filter(|_| name.starts_with("KAFKA_SSL_")) {
             Some((store, "FILENAME")) => (format!("{store}_LOCATION"), path.display().to_string()),
             Some((store, "CREDENTIALS")) => {
-                // The value is not quoted: it may be the password itself, by mistake.
+                // Keep the value out of the error: it may have been set to the password itself by
+                // mistake.
                 let password = text::read(&path).map_err(io::Error::from).with_context(|| {
                     format!("{name} must name a password file in {}", directory.display())
                 })?;

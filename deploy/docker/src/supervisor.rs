@@ -1,5 +1,5 @@
-//! Two programs in one container. They live and end together, so that whatever watches over the container
-//! sees it end when one of them does.
+//! Runs a broker and a controller in one container. If either exits, the other is stopped, so that
+//! the container runtime sees the failure.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -10,18 +10,18 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// How long a broker may wait for the leave to stop, which nobody gives when most controllers are gone. Docker
-/// kills a container after ten seconds.
+/// How long to wait for the broker's controlled shutdown, which cannot complete without a
+/// controller majority. Docker kills a container after ten seconds.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Runs both until they have ended, and returns the status to exit with. A broker leaves its cluster
-/// in order only while there are controllers, so it is stopped first.
+/// Runs both servers until they exit, and returns the container's exit status. The broker is
+/// stopped first, because its controlled shutdown needs a controller.
 pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
     let mut terminate =
         signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
     let mut interrupt =
         signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
-    // A terminal sends Ctrl-C to its whole process group, and the broker has to be stopped first.
+    // Use separate process groups: Ctrl-C signals a whole group, but the broker must stop first.
     let mut controller =
         controller.process_group(0).spawn().context("cannot start janus-controller")?;
     let mut broker = broker.process_group(0).spawn().context("cannot start janus-broker")?;
@@ -43,19 +43,19 @@ pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
         }
     };
     let controller = code(stop(&mut controller).await?);
-    // Where one failed the other only followed.
+    // Prefer the status of the server that failed: the other was only stopped as a result.
     Ok(failed.map_or(broker.max(controller), code))
 }
 
 async fn stop(child: &mut Child) -> Result<ExitStatus> {
-    // One that has ended has no id any more.
+    // Signal the child only if it still runs: after its exit it has no process id.
     if let Some(id) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
         kill_process(id, Signal::TERM).context("cannot stop the server process")?;
     }
     child.wait().await.context("cannot wait for the server process")
 }
 
-/// As shells say it: 128 and the signal that ended a program.
+/// The exit code by shell convention: 128 plus the signal number if a signal killed the process.
 fn code(status: ExitStatus) -> u8 {
     let signal = status.signal().map(|signal| 128 + signal);
     status.code().or(signal).and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)

@@ -1,4 +1,4 @@
-//! Where a container's data lies: on the volume that somebody mounted, in a folder for each program.
+//! Locates and formats a container's data directories: one per server, on the mounted volume.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,8 +10,8 @@ use config::directory::{self, ClusterId, DirectoryError};
 use config::{LITERAL_VARIABLES, Role};
 use uuid::Uuid;
 
-/// Where images of Kafka keep their data, and where that is below the mount. Ours comes last: it is always
-/// a volume, if only one without a name.
+/// The (mount point, data directory) pairs of Kafka's images. Janus's own comes last, because it is
+/// always mounted, if only as an anonymous volume.
 const PLACES: [(&str, &str); 5] = [
     ("/bitnami/kafka/data", "/bitnami/kafka/data"),
     ("/bitnami/kafka", "/bitnami/kafka/data"),
@@ -20,16 +20,15 @@ const PLACES: [(&str, &str); 5] = [
     ("/var/lib/janus", "/var/lib/janus"),
 ];
 
-/// The folder for data that no setting gives a place, by what is mounted (`/proc/self/mountinfo`).
+/// Chooses the default data directory from `mounts`, the contents of `/proc/self/mountinfo`.
 pub fn data_folder(mounts: &str) -> PathBuf {
     let mounted = |place: &str| mounts.lines().any(|line| line.split(' ').nth(4) == Some(place));
     let found = PLACES.iter().find(|(mount, _)| mounted(mount));
     found.unwrap_or(&PLACES[PLACES.len() - 1]).1.into()
 }
 
-/// The folder of one program below `base`, formatted for the cluster. A volume that was made when each
-/// container had one program keeps its data at the top. A new controller gets the users in
-/// `add_scram`.
+/// Formats and returns one server's directory below `base`. An older volume from a single-server
+/// container keeps its data directly in `base`. A new controller gets the users in `add_scram`.
 pub fn prepare(
     base: &Path,
     role: Role,
@@ -75,7 +74,7 @@ pub fn prepare(
         }
     }
     match directory::format(&folder, cluster_id, node_id, Uuid::new_v4()) {
-        // Whether it is the right cluster and node is what the program itself looks at.
+        // Accept a formatted directory: the server verifies its cluster ID and node ID itself.
         Ok(()) | Err(DirectoryError::AlreadyFormatted { .. }) => Ok(folder),
         Err(error) => Err(error.into()),
     }
@@ -92,7 +91,7 @@ fn format_with_users(
         .args(["format", "--config=/dev/null"])
         .arg(format!("--cluster-id={cluster_id}"))
         .args(add_scram.iter().map(|user| format!("--add-scram={user}")))
-        // The container's variables may name other directories.
+        // Clear the environment, whose variables may name other directories.
         .env_clear()
         .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
         .env("KAFKA_NODE_ID", node_id.to_string())
@@ -107,8 +106,9 @@ fn format_with_users(
     Ok(())
 }
 
-/// Reads a cluster's id. Kafka takes any text, and Janus an id of 16 bytes: what is none becomes one, the same in
-/// every container. Of what is one, the last four bits count for nothing: many sample files have such ids.
+/// Parses a cluster ID. Kafka accepts any text but Janus needs 16 bytes, so other text is mapped to
+/// an ID deterministically. The four spare base64 bits are ignored, because many sample files set
+/// them.
 pub fn cluster_id(text: &str) -> ClusterId {
     let canonical = |last: char| match last {
         'A'..='P' => 'A',
@@ -207,7 +207,7 @@ mod tests {
     fn cluster_ids_are_read_as_kafka_reads_them() {
         for (given, id) in [
             ("5L6g3nShT-eMCtK--X86sw", "5L6g3nShT-eMCtK--X86sw"),
-            // Of the sample files of Bitnami and of Confluent.
+            // IDs from the sample files of Bitnami and Confluent.
             ("abcdefghijklmnopqrstuv", "abcdefghijklmnopqrstug"),
             ("MkU3OEVBNTcwNTJENDM2Qk", "MkU3OEVBNTcwNTJENDM2Qg"),
             ("ciWo7IWazngRchmPES6q5A==", "ciWo7IWazngRchmPES6q5A"),

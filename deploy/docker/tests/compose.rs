@@ -1,5 +1,4 @@
-//! The compose files of this folder start servers whose settings are right, as far as that shows without
-//! containers: what the image decides and what each program reads of it.
+//! Checks, without containers, that the compose files give each server the right settings.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +10,7 @@ use serde_yaml_ng::Value;
 
 type Variables = BTreeMap<String, String>;
 
-/// The variables of each service that runs `janus`, in files that are read together.
+/// The environment of each Janus service, after merging the compose `files`.
 fn services(files: &[&str]) -> BTreeMap<String, Variables> {
     let mut services: BTreeMap<String, Variables> = BTreeMap::new();
     for file in files {
@@ -31,7 +30,7 @@ fn services(files: &[&str]) -> BTreeMap<String, Variables> {
     services
 }
 
-/// With what its `<<` stand for.
+/// Expands the YAML merge keys (`<<`) in `value`.
 fn merged(value: &Value) -> Value {
     let Some(mapping) = value.as_mapping() else { return value.clone() };
     let inherited = mapping.get("<<").map(merged);
@@ -41,7 +40,7 @@ fn merged(value: &Value) -> Value {
     Value::Mapping(all)
 }
 
-/// Of either form that compose files have.
+/// Parses a compose `environment`, in list or map form.
 fn variables_of(environment: &Value) -> Variables {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -65,7 +64,7 @@ fn facts(variables: &Variables) -> Facts {
     }
 }
 
-/// What a container does with its variables, and what each of its programs reads then.
+/// Returns a container's plan for these variables, and the config that each of its servers parses.
 fn start(mut variables: Variables) -> (Plan, Vec<Server>) {
     let secret = tempfile::NamedTempFile::new().unwrap();
     if let Some(path) = variables.get_mut("KAFKA_JANUS_CLUSTER_SECRET_FILE") {
@@ -146,7 +145,7 @@ fn brokers_on_zookeeper_bring_their_controllers_and_find_them() {
         assert_eq!((&*listener.name, &*listener.advertised_host), ("CONTROLLER", &*name));
         let found = broker.settings.get(setting!("controller.quorum.bootstrap.servers"));
         assert_eq!(found, [format!("127.0.0.1:{}", listener.port)]);
-        // As Confluent's image: the advertised ports, on every interface.
+        // As in Confluent's image, the broker listens on the advertised ports on every interface.
         let ports: Vec<u16> = broker.listeners.listeners.iter().map(|it| it.port).collect();
         assert_eq!(ports[0], 9092);
         assert_eq!(broker.listeners.listeners[0].host, "");
@@ -166,7 +165,8 @@ fn variables<const N: usize>(variables: [(&str, &str); N]) -> Variables {
     variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
-/// As in most files for KRaft. Only the broker tells others where that listener is.
+/// Most KRaft compose files bind the client listener to every interface. Only the broker advertises
+/// it.
 #[test]
 fn clients_listeners_on_every_interface_are_none_of_the_controllers() {
     let (plan, servers) = start(variables([
@@ -180,11 +180,11 @@ fn clients_listeners_on_every_interface_are_none_of_the_controllers() {
     let listener = &servers[0].listeners.listeners[0];
     assert_eq!((&*listener.advertised_host, listener.port), ("kafka-1", 9093));
     assert_eq!(servers[0].listeners.listeners.len(), 1);
-    // Internal topics have three replicas: other brokers will come, without a secret.
+    // No secret is generated: internal topics have three replicas, so other brokers are expected.
     assert_eq!(plan.trust, Trust::Anybody);
 }
 
-/// The address of the machine leads to ports that were published. The controller's was not.
+/// The host's address reaches only published ports, and the controller's port is not published.
 #[test]
 fn a_controller_on_zookeeper_is_reached_at_its_container() {
     let variables = variables([

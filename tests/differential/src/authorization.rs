@@ -1,4 +1,5 @@
-//! Generates an episode of the ACL matrix: a seeded set of ACLs, and a request of every API from each user.
+//! Generates one authorization test: a seeded set of ACLs, and a request of every API from each
+//! user.
 
 use anyhow::{Context, Result, ensure};
 use kafka::{ApiKey, SERVED};
@@ -68,7 +69,7 @@ fn pick<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
     choices[random.random_range(0..choices.len())]
 }
 
-/// The numbers are the protocol's codes.
+/// Generates a random ACL. The numbers are the Kafka protocol's enum codes.
 fn acl(random: &mut StdRng, prefix: &str) -> Value {
     const CLUSTER: i8 = 4;
     const LITERAL: i8 = 3;

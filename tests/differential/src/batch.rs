@@ -44,10 +44,10 @@ impl Defect {
 #[derive(Deserialize)]
 struct Description {
     codec: u8,
-    /// Id, epoch and base sequence.
+    /// The producer id, producer epoch and base sequence.
     producer: (i64, i16, i32),
     transactional: bool,
-    /// Timestamp, key and value.
+    /// The timestamp, key and value of each record.
     records: Vec<(i64, Option<String>, Option<String>)>,
     defect: Option<Defect>,
 }

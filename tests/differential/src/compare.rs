@@ -38,7 +38,7 @@ fn summary(value: &Value) -> String {
     }
 }
 
-/// `*` in a pattern matches any text.
+/// Whether `line` matches `pattern`, in which `*` matches any text.
 pub(crate) fn matches(pattern: &str, line: &str) -> bool {
     let Some((head, tail)) = pattern.split_once('*') else { return pattern == line };
     line.strip_prefix(head).is_some_and(|rest| {

@@ -11,10 +11,11 @@ use crate::codec::{self, NO_UUID, number, text};
 /// Ids that the workload sends although no cluster has generated them.
 pub(crate) const UNKNOWN_UUID: &str = "11111111-1111-1111-1111-111111111111";
 pub(crate) const UNKNOWN_ID: i64 = 999_999_999;
-/// Starts the member ids that the workload chooses.
+/// The prefix of member ids that the workload chooses itself.
 pub(crate) const CHOSEN_MEMBER: &str = "member";
 
-/// From 2023 to 2096. The workload's own timestamps are outside of it.
+/// Timestamps in this range (2023 to 2096) count as the current time. The workload's own lie
+/// outside it.
 const CURRENT_TIME_MS: Range<i64> = 1_700_000_000_000..4_000_000_000_000;
 const IGNORED: [&str; 8] = [
     "ErrorMessage",
@@ -46,10 +47,10 @@ const IDENTITY: [&str; 15] = [
     "ProducerId",
 ];
 
-/// The normalization of one episode.
+/// Normalizes the responses of one episode (the requests of one seed).
 #[derive(Default)]
 pub(crate) struct Normalizer {
-    /// Starts the name of everything that the episode creates.
+    /// The name prefix of everything that this seed's requests create.
     pub(crate) prefix: String,
     /// Generated ids in order of appearance, each with an alias such as `$topic0`.
     aliases: Vec<(Value, String)>,
@@ -87,7 +88,7 @@ impl Normalizer {
             Value::Array(items) => {
                 items.retain(|it| !self.is_of_other_episode(it));
                 merge_repeated_topics(items);
-                // New topics get their aliases in the order of their names.
+                // Sort by name first, so that new topics get the same id aliases on both clusters.
                 items.sort_by(|a, b| text(&a["Name"]).cmp(text(&b["Name"])));
                 items.iter_mut().for_each(|it| self.normalize(field, it));
                 if field == "Configs" {
@@ -119,7 +120,8 @@ impl Normalizer {
             }
             _ if CURRENT_TIME_MS.contains(&number) => return Some("now".into()),
             "TopicId" if text != NO_UUID && text != UNKNOWN_UUID => "$topic",
-            // `Session::open` takes producer id 0, which is also the default of some fields.
+            // Do not alias producer id 0: `Session::open` takes it, and it is the default of some
+            // fields.
             "ProducerId" if number > 0 && number != UNKNOWN_ID => "$producer",
             "SessionId" if number != 0 && number != UNKNOWN_ID => "$session",
             "MemberId" | "Leader" if !text.is_empty() && !text.starts_with(CHOSEN_MEMBER) => {
@@ -137,7 +139,7 @@ impl Normalizer {
     }
 }
 
-/// A broker may list the partitions of a topic under one element or under several.
+/// Merges the entries of one topic: a broker may list its partitions under one entry or several.
 fn merge_repeated_topics(items: &mut Vec<Value>) {
     let is_topic = |it: &Value| {
         it.as_object().is_some_and(|it| it.len() == 2 && it.contains_key("Partitions"))
@@ -159,7 +161,7 @@ fn merge_repeated_topics(items: &mut Vec<Value>) {
     });
 }
 
-/// A broker may also list aborted transactions that start after the records that it returns.
+/// Drops aborted transactions that start after the returned records. Listing them is optional.
 fn trim_aborted_transactions(partition: &mut Map<String, Value>) {
     let last_batch = partition.get("Records").and_then(|it| codec::items(it).last());
     let last_offset = last_batch.map_or(-1, |it| number(&it["LastOffset"]));

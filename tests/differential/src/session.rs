@@ -195,8 +195,8 @@ impl Session {
         Ok(waits)
     }
 
-    /// A change is visible before all of the broker has applied it, but not before all of the
-    /// broker has applied the previous one. Hence two changes.
+    /// Waits until the broker has applied all metadata, by changing a topic config twice. A change
+    /// is visible before it is fully applied, but only after the previous one is.
     fn await_metadata(&mut self) -> Result<()> {
         let key = "delete.retention.ms";
         for _ in 0..2 {

@@ -1,4 +1,5 @@
-//! Sessions and what they watch: packets go in, packets for whomever come out.
+//! The sessions and watches of the fake ensemble: a state machine from request packets to
+//! responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::tree::{Stamp, Tree};
 
 pub type ConnectionId = u64;
 
-/// What a connection is to do.
+/// An action that the server must perform on a client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     Send(Vec<u8>),
@@ -19,7 +20,8 @@ pub enum Output {
 
 type Outputs = Vec<(ConnectionId, Output)>;
 
-/// Sessions, watches and the tree of an ensemble. Times are milliseconds of one clock that never goes back.
+/// The sessions, watches and znode tree of an ensemble. Times are milliseconds of a monotonic
+/// clock.
 #[derive(Clone, Debug)]
 pub struct Ensemble {
     tick_ms: i64,
@@ -27,7 +29,7 @@ pub struct Ensemble {
     tree: Tree,
     sessions: BTreeMap<i64, Session>,
     connections: BTreeMap<ConnectionId, i64>,
-    /// Connections that asked to be told of the next change of a znode's data, or of its children.
+    /// The one-shot watches on znode data, as (path, connection). Those on children follow.
     data_watches: BTreeSet<(String, ConnectionId)>,
     child_watches: BTreeSet<(String, ConnectionId)>,
     ticked_ms: i64,
@@ -41,7 +43,7 @@ struct Session {
 }
 
 impl Ensemble {
-    /// No session is shorter than two ticks, or longer than twenty.
+    /// Creates an empty ensemble. Session timeouts are clamped to between 2 and 20 ticks.
     pub fn new(tick_ms: u32) -> Self {
         Self {
             tick_ms: tick_ms.into(),
@@ -55,9 +57,10 @@ impl Ensemble {
         }
     }
 
-    /// Ends the sessions that nobody has heard of for their timeout. To be called every half tick.
+    /// Expires the sessions whose timeout has elapsed. Call it every half tick.
     pub fn tick(&mut self, now_ms: i64) -> Outputs {
-        // An ensemble that was away itself has a new leader now, who gives every session a new time.
+        // Missed ticks mean that the ensemble was down. Renew every session then, as a new leader
+        // would.
         let was_away = now_ms - self.ticked_ms > 2 * self.tick_ms;
         self.ticked_ms = now_ms;
         let mut outputs = Vec::new();
@@ -82,7 +85,8 @@ impl Ensemble {
         copy
     }
 
-    /// Deletes a znode and its descendants, like `deleteall` in ZooKeeper's shell. A missing znode is ignored.
+    /// Deletes a znode and its descendants, like `deleteall` in ZooKeeper's shell. A missing znode
+    /// is ignored.
     pub fn delete_all(&mut self, path: &str) -> Outputs {
         let mut outputs = Vec::new();
         for child in self.tree.children(path).unwrap_or_default() {
@@ -94,7 +98,7 @@ impl Ensemble {
         outputs
     }
 
-    /// A connection is gone. Its session stays.
+    /// Handles a closed connection. Its session stays alive.
     pub fn disconnected(&mut self, connection: ConnectionId) {
         self.data_watches.retain(|(_, watcher)| *watcher != connection);
         self.child_watches.retain(|(_, watcher)| *watcher != connection);
@@ -106,7 +110,7 @@ impl Ensemble {
         }
     }
 
-    /// A packet has come over a connection; the first one asks for a session.
+    /// Handles a packet from a client. A connection's first packet requests a session.
     pub fn received(
         &mut self,
         now_ms: i64,
@@ -162,7 +166,8 @@ impl Ensemble {
         let timeout_ms = request.timeout_ms.clamp(2 * tick, 20 * tick);
         let id = if id == 0 {
             self.zxid += 1;
-            // Unique even after a restore, which reuses zxids.
+            // Include the connection id, so that session ids stay unique after a restore, which
+            // reuses zxids.
             self.zxid << 32 | connection as i64
         } else if self.sessions.contains_key(&id) && request.password == password(id) {
             id
@@ -184,8 +189,8 @@ impl Ensemble {
         outputs.push((connection, Output::Send(connected.encode())));
     }
 
-    /// A server tells the ensemble's leader of its sessions every half tick. What came since then may be
-    /// lost with the server, so it does not count.
+    /// Renews a session from the last half tick. That is when a real server reports its sessions to
+    /// the leader, and later activity may be lost with the server.
     fn heard(&mut self, session: i64, now_ms: i64) {
         if let Some(session) = self.sessions.get_mut(&session) {
             let told_ms = now_ms - now_ms % (self.tick_ms / 2).max(1);
@@ -201,7 +206,7 @@ impl Ensemble {
         self.write(stamp, &deletions, outputs).expect("ephemeral znodes have no children");
     }
 
-    /// A refused transaction counts, too.
+    /// Applies a transaction and fires its watches. Even a rejected transaction consumes a zxid.
     fn write(
         &mut self,
         stamp: Stamp,
@@ -214,7 +219,7 @@ impl Ensemble {
         Ok(answers)
     }
 
-    /// Tells those who watch, once.
+    /// Sends `event` to its watchers, and removes their watches.
     fn tell(&mut self, event: Event, outputs: &mut Outputs) {
         let mut watchers = BTreeSet::new();
         if event.kind != EventKind::ChildrenChanged {
@@ -227,7 +232,7 @@ impl Ensemble {
         outputs.extend(watchers.into_iter().map(|it| (it, Output::Send(packet.clone()))));
     }
 
-    /// Requests that change nothing but watches.
+    /// Handles a read request, which may set watches.
     fn look(
         &mut self,
         connection: ConnectionId,
@@ -309,7 +314,7 @@ impl Ensemble {
     }
 }
 
-/// What is answered to a transaction whose operation `failed` was refused.
+/// The per-operation results of a multi request whose operation at index `failed` was rejected.
 fn refusals(count: usize, failed: usize, code: Code) -> Vec<Result<Answer, Code>> {
     let refusal = |index: usize| match index.cmp(&failed) {
         std::cmp::Ordering::Less => Err(Code::Fine),
@@ -319,7 +324,7 @@ fn refusals(count: usize, failed: usize, code: Code) -> Vec<Result<Answer, Code>
     (0..count).map(refusal).collect()
 }
 
-/// The watchers of a path, who are forgotten.
+/// Removes the watches on `path`, and returns their connections.
 fn take(watches: &mut BTreeSet<(String, ConnectionId)>, path: &str) -> Vec<ConnectionId> {
     let all = watches.range((path.to_owned(), 0)..=(path.to_owned(), ConnectionId::MAX));
     let watchers: Vec<ConnectionId> = all.map(|(_, watcher)| *watcher).collect();
@@ -329,7 +334,7 @@ fn take(watches: &mut BTreeSet<(String, ConnectionId)>, path: &str) -> Vec<Conne
     watchers
 }
 
-/// Proves that a session is whose connection asks for it.
+/// Derives the password that a client must present to resume a session.
 fn password(session: i64) -> Vec<u8> {
     let half = session.wrapping_mul(0x5851_f42d_4c95_7f2d).to_be_bytes();
     [half, half].concat()

@@ -1,12 +1,12 @@
-//! ZooKeeper's encoding: big-endian numbers, and lengths before everything that has one.
+//! Jute, ZooKeeper's encoding: big-endian numbers and length-prefixed values.
 
-/// What a packet lacks, or has too much.
+/// The error for a packet that is truncated or has excess bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
 pub type Result<T> = std::result::Result<T, Malformed>;
 
-/// The rest of a packet.
+/// Decodes values from the unread part of a packet.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a>(pub &'a [u8]);
 
@@ -29,7 +29,7 @@ impl<'a> Reader<'a> {
         Ok(self.bytes(1)? != [0])
     }
 
-    /// -1, which is no buffer at all, counts as an empty one.
+    /// Reads a length-prefixed buffer. A null buffer (length -1) is returned as empty.
     pub fn buffer(&mut self) -> Result<Vec<u8>> {
         let length = usize::try_from(self.i32()?).unwrap_or(0);
         self.bytes(length).map(<[u8]>::to_vec)
@@ -45,7 +45,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A packet in the making.
+/// Appends Jute-encoded values to a packet.
 pub trait Write {
     fn i32(&mut self, value: i32);
     fn i64(&mut self, value: i64);

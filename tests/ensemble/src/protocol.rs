@@ -1,13 +1,13 @@
-//! The requests that Janus sends and what is answered, as ZooKeeper 3.8 encodes them.
+//! The ZooKeeper requests that Janus sends and their responses, in the encoding of ZooKeeper 3.8.
 //!
-//! Each has both directions: a server reads requests and writes answers, the test's client does the opposite.
+//! Each can be encoded and decoded, because both the server and the test client use them.
 
 pub use crate::jute::{Malformed, Reader, Result, Write};
 
-/// The longest packet that a server takes (`jute.maxbuffer`). It closes the connection of whoever sends more.
+/// The maximum packet size (`jute.maxbuffer`). A server closes a connection that exceeds it.
 pub const PACKET_BYTES_MAX: usize = 0xf_ffff;
 
-/// Numbers of requests that are no requests, in the place of the one that the client counts.
+/// The reserved xid of watch events. Those of pings and SetWatches follow.
 const EVENT: i32 = -1;
 const PING: i32 = -2;
 const SET_WATCHES: i32 = -8;
@@ -29,16 +29,16 @@ const WATCHES_SET: i32 = 101;
 const CLOSE_SESSION: i32 = -11;
 const ERROR: i32 = -1;
 
-/// Everybody may do everything.
+/// The ACL `world:anyone` with all permissions.
 const ANYONE: (i32, &str, &str) = (31, "world", "anyone");
 
-/// Why the ensemble refuses something.
+/// A ZooKeeper error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
 pub enum Code {
-    /// Of an operation in a transaction: one behind it failed.
+    /// In a multi response: this operation was rolled back because a later one failed.
     Fine = 0,
-    /// Of an operation in a transaction: one before it failed.
+    /// In a multi response: this operation was skipped because an earlier one failed.
     RuntimeInconsistency = -2,
     NoNode = -101,
     BadVersion = -103,
@@ -53,12 +53,12 @@ pub enum Code {
 pub struct Connect {
     pub seen_zxid: i64,
     pub timeout_ms: i32,
-    /// 0: a new one.
+    /// The session to resume, or 0 for a new one.
     pub session: i64,
     pub password: Vec<u8>,
 }
 
-/// The answer to it. Session 0: the one that was asked for is over.
+/// The response to [`Connect`]. Session 0 means that the requested session has expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connected {
     pub timeout_ms: i32,
@@ -83,13 +83,13 @@ pub enum Request {
     Sync {
         path: String,
     },
-    /// One change.
+    /// A single write operation.
     Write(Operation),
-    /// All of these or none.
+    /// Several operations that are applied atomically.
     Multi(Vec<Operation>),
-    /// The values of these.
+    /// Reads the data of several znodes.
     MultiRead(Vec<String>),
-    /// After a new connection: what was watched over the old one.
+    /// Restores a session's watches after a reconnect.
     SetWatches {
         seen_zxid: i64,
         data: Vec<String>,
@@ -104,7 +104,7 @@ pub enum Request {
     CloseSession,
 }
 
-/// A change of one znode, or a condition for others.
+/// A write to one znode, or a version check within a multi request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     Create { path: String, data: Vec<u8>, ephemeral: bool },
@@ -120,7 +120,7 @@ pub enum WatchKind {
     Any = 3,
 }
 
-/// What is told of a znode.
+/// A znode's metadata, as in ZooKeeper's `Stat`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stat {
     pub czxid: i64,
@@ -139,7 +139,7 @@ pub struct Stat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Done,
-    /// A condition of a transaction holds.
+    /// A version check in a multi request succeeded.
     Holds,
     Stat(Stat),
     Data(Vec<u8>, Stat),
@@ -157,18 +157,18 @@ pub enum EventKind {
     ChildrenChanged = 4,
 }
 
-/// Something that was watched has happened.
+/// A watch notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub kind: EventKind,
     pub path: String,
 }
 
-/// A packet from a server, after the first one.
+/// A packet from a server after the session handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Packet<'a> {
     Event(Event),
-    /// The answer's own bytes, as [`Answer::decode`] reads them, or why there is none.
+    /// A response: its body, which [`Answer::decode`] parses, or an error code.
     Reply {
         xid: i32,
         zxid: i64,
@@ -220,7 +220,7 @@ impl Connected {
 }
 
 impl Request {
-    /// `xid` is the client's number of the request; some kinds have one of their own.
+    /// Encodes the request with `xid` as its correlation id, unless its type has a reserved xid.
     pub fn encode(&self, xid: i32) -> Vec<u8> {
         let mut to = Vec::new();
         let mut header = |xid, kind| {
@@ -284,9 +284,9 @@ impl Request {
         to
     }
 
-    /// The client's number of the request, and the request.
+    /// Decodes a request and its xid.
     ///
-    /// Panics on what Janus does not send: whoever begins to has to add it here.
+    /// Panics on request types that Janus does not send. Add them here when it starts to.
     pub fn decode(packet: &[u8]) -> Result<(i32, Self)> {
         let mut from = Reader(packet);
         let (xid, kind) = (from.i32()?, from.i32()?);
@@ -326,7 +326,7 @@ impl Request {
     }
 }
 
-/// What stands before each part of a request or an answer that has several.
+/// Writes the header that precedes each operation of a multi request or response.
 fn part(to: &mut Vec<u8>, kind: i32, is_end: bool, error: i32) {
     to.i32(kind);
     to.bool(is_end);
@@ -445,7 +445,7 @@ impl Answer {
             Self::Many(answers) => {
                 for answer in answers {
                     match answer {
-                        // Without its stat, as ZooKeeper 3.8 does (ZOOKEEPER-4026).
+                        // Omit the created znode's stat, as ZooKeeper 3.8 does (ZOOKEEPER-4026).
                         Ok(Self::Created(path, _)) => {
                             part(to, CREATE, false, 0);
                             to.buffer(path.as_bytes());
@@ -465,7 +465,7 @@ impl Answer {
         }
     }
 
-    /// As a part of others.
+    /// The opcode of this result within a multi response.
     fn kind(&self) -> i32 {
         match self {
             Self::Stat(_) => SET_DATA,
@@ -475,7 +475,7 @@ impl Answer {
         }
     }
 
-    /// Words for what a server answered to `request`.
+    /// Decodes the response to `request` into text, for comparison.
     pub fn decode(request: &Request, body: &[u8]) -> Result<String> {
         let mut from = Reader(body);
         let answer = match request {
@@ -513,7 +513,7 @@ impl Answer {
     }
 }
 
-/// The answer to request `xid` as a packet.
+/// Encodes the response to request `xid` as a packet.
 pub fn reply(xid: i32, zxid: i64, answer: std::result::Result<&Answer, Code>) -> Vec<u8> {
     let mut to = Vec::new();
     to.i32(xid);

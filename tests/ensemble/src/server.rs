@@ -1,4 +1,4 @@
-//! Servers of the ensemble: connections on the one side, the state that all of them share on the other.
+//! The TCP servers of the fake ensemble, which connect clients to its shared state.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -14,11 +14,11 @@ use tokio::time::{Instant, sleep};
 use crate::ensemble::{ConnectionId, Ensemble, Output};
 use crate::protocol::PACKET_BYTES_MAX;
 
-/// An ensemble that clones of this serve, each at its own address and on its own runtime.
+/// A fake ZooKeeper server. Clones share one ensemble, each with its own address and runtime.
 #[derive(Clone)]
 pub struct Server {
     shared: Arc<Mutex<Shared>>,
-    /// When the clock was first looked at.
+    /// The origin of the ensemble's clock, set on first use.
     began: Arc<OnceLock<Instant>>,
     half_tick: Duration,
     bytes_per_ms: u64,
@@ -39,7 +39,7 @@ impl Server {
         Self { shared, began, half_tick, bytes_per_ms: u64::MAX }
     }
 
-    /// Answers over links so slow, each connection on its own.
+    /// Limits the response bandwidth of each connection.
     pub fn with_bandwidth(self, bytes_per_ms: u64) -> Self {
         Self { bytes_per_ms, ..self }
     }
@@ -59,7 +59,7 @@ impl Server {
         self.shared().with(|ensemble| ensemble.delete_all(path));
     }
 
-    /// Serves until it is dropped.
+    /// Serves connections until the future is dropped.
     pub async fn serve(self, listener: TcpListener) {
         let mut connections = JoinSet::new();
         loop {
@@ -74,7 +74,8 @@ impl Server {
                         connections.spawn(Connection::open(self.clone()).run(stream));
                     },
                     Some(ended) = connections.join_next() => {
-                        // Somebody asked for what this ensemble does not know.
+                        // Propagate a connection's panic, which means that a client sent an
+                        // unsupported request.
                         if let Err(error) = ended && let Ok(panic) = error.try_into_panic() {
                             std::panic::resume_unwind(panic);
                         }
@@ -94,7 +95,7 @@ impl Server {
 }
 
 impl Shared {
-    /// Does something to the ensemble, and hands out what comes of it.
+    /// Runs `work` on the ensemble, and sends the resulting outputs to their connections.
     fn with(&mut self, work: impl FnOnce(&mut Ensemble) -> Vec<(ConnectionId, Output)>) {
         for (connection, output) in work(&mut self.ensemble) {
             if let Some(outbox) = self.outboxes.get(&connection) {
@@ -122,7 +123,7 @@ impl Connection {
         Self { id, server, outbox: Some(outbox) }
     }
 
-    /// Until either side has enough.
+    /// Serves the connection until either side closes it.
     async fn run(mut self, stream: TcpStream) {
         stream.set_nodelay(true).ok();
         let (from, to) = stream.into_split();
@@ -168,7 +169,7 @@ impl Drop for Connection {
 }
 
 async fn send(mut outbox: UnboundedReceiver<Output>, mut to: OwnedWriteHalf, bytes_per_ms: u64) {
-    // Something arrives all the time: a connection that is silent for long is given up.
+    // Send throttled packets in small pieces, because clients drop a connection that stays silent.
     const PIECE_MS: u64 = 10;
     let piece_len = usize::try_from(bytes_per_ms.saturating_mul(PIECE_MS)).unwrap_or(usize::MAX);
     while let Some(Output::Send(packet)) = outbox.recv().await {

@@ -1,16 +1,16 @@
-//! The tree of znodes, and transactions that change all that they name, or nothing.
+//! The znode tree and its atomic transactions.
 
 use std::collections::BTreeMap;
 
 use crate::protocol::{Answer, Code, Event, EventKind, Operation, Stat};
 
-/// The path of the parent, and the name.
+/// Identifies a znode by its parent's path and its own name.
 type Key = (String, String);
 
 #[derive(Clone, Debug, Default)]
 struct Znode {
     data: Vec<u8>,
-    /// All but what follows from the data.
+    /// The znode's `Stat`, except for the fields derived from its data.
     stat: Stat,
 }
 
@@ -25,7 +25,7 @@ impl Znode {
 pub(crate) struct Stamp {
     pub(crate) zxid: i64,
     pub(crate) time_ms: i64,
-    /// Of ephemeral znodes.
+    /// The session that owns any ephemeral znodes that the transaction creates.
     pub(crate) session: i64,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Tree {
     znodes: BTreeMap<Key, Znode>,
 }
 
-/// The changes of a transaction so far, with what was there before.
+/// A transaction in progress, with the previous state of each znode for a rollback.
 struct Changes<'a> {
     tree: &'a mut Tree,
     before: Vec<(Key, Option<Znode>)>,
@@ -68,14 +68,15 @@ impl Tree {
         Ok(below.map(|((_, name), _)| name.clone()).collect())
     }
 
-    /// The znodes of a session, in order.
+    /// The paths of a session's ephemeral znodes, in order.
     pub(crate) fn owned_by(&self, session: i64) -> Vec<String> {
         let owned = self.znodes.iter().filter(|(_, znode)| znode.stat.owner == session);
         let path = |(parent, name): &Key| format!("{}/{name}", parent.trim_end_matches('/'));
         owned.map(|(key, _)| path(key)).collect()
     }
 
-    /// All of the operations, or none. Then it says which one failed, and why.
+    /// Applies the operations atomically. On failure, returns the failed operation's index and
+    /// error.
     pub(crate) fn apply(
         &mut self,
         stamp: Stamp,
@@ -106,7 +107,7 @@ impl Changes<'_> {
         }
     }
 
-    /// A znode that will change, if it has the version.
+    /// Checks a znode's version, saves it for a rollback, and returns it for modification.
     fn change(&mut self, path: &str, version: i32) -> Result<&mut Znode, Code> {
         let key = split(path);
         let znode = self.tree.znodes.get_mut(&key).ok_or(Code::NoNode)?;
@@ -117,7 +118,7 @@ impl Changes<'_> {
         Ok(znode)
     }
 
-    /// A child has come or gone.
+    /// Updates the parent's stat and fires its child watches after `path` is created or deleted.
     fn change_parent(&mut self, path: &str, zxid: i64, more: i32) -> Result<(), Code> {
         let (parent, _) = split(path);
         let znode = self.change(&parent, -1)?;

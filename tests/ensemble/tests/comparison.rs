@@ -1,7 +1,7 @@
-//! The same random scripts are played to the ensemble in memory and to ZooKeeper itself. Whatever a client
-//! can see has to be alike: answers, refusals, versions, transaction numbers, and events in their order.
+//! Runs the same random scripts against the fake ensemble and real ZooKeeper. Everything that a
+//! client sees must match: responses, errors, versions, zxids and the order of watch events.
 //!
-//! `PROPTEST_CASES` plays more of them. A difference is shrunk to a short script.
+//! `PROPTEST_CASES` runs more scripts. A failure is shrunk to a short script.
 
 #[allow(dead_code, reason = "shared with the tests of the crate metadata-zookeeper")]
 #[path = "../../../metadata/zookeeper/tests/ensemble/server.rs"]
@@ -20,22 +20,22 @@ use proptest::sample::select;
 use proptest::test_runner::{Config, TestRunner};
 
 const SESSIONS: usize = 3;
-/// Znodes below the one of the script.
+/// The znode paths that a script uses, relative to its root.
 const PATHS: [&str; 6] = ["", "/a", "/b", "/a/c", "/a/d", "/a/c/e"];
 const TIMEOUT_MS: i32 = 10_000;
 const TICK_MS: u32 = 500;
 
-/// What one session does.
+/// One step of a client session in a script.
 #[derive(Clone, Debug)]
 enum Action {
     Ask(Request),
-    /// Its connection breaks, and it watches these again over another one.
+    /// The client reconnects, and restores these watches.
     Reconnect {
         data: Vec<String>,
         exist: Vec<String>,
         child: Vec<String>,
     },
-    /// It ends, and another one begins.
+    /// The client closes its session and opens a new one.
     Close,
 }
 
@@ -84,10 +84,11 @@ fn action() -> impl Strategy<Value = Action> {
 #[test]
 fn the_ensemble_answers_as_zookeeper_does() {
     let real = server::Server::start();
-    // It listens before it answers.
+    // Wait until ZooKeeper serves requests: it opens its port earlier.
     while !Client::reaches(real.port) {}
     let twin = twin();
-    // Always the same scripts, unless more are asked for: a test fails for what has changed.
+    // Use fixed scripts unless `PROPTEST_CASES` is set, so that only a code change can fail the
+    // test.
     let config = Config { failure_persistence: None, max_shrink_iters: 2000, ..Config::default() };
     let mut runner = match std::env::var_os("PROPTEST_CASES") {
         Some(_) => TestRunner::new(config),
@@ -138,7 +139,7 @@ fn play(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> {
     let mut seen = Seen { first_zxid, any_order: false, lines: Vec::new() };
     for (number, action) in script {
         seen.lines.push(format!("{number}: {action:?}"));
-        // A session that ends takes its znodes away in no certain order.
+        // Ignore the event order on close: ephemeral znodes are deleted in an unspecified order.
         seen.any_order = matches!(action, Action::Close);
         match action {
             Action::Ask(request) => {
@@ -159,7 +160,7 @@ fn play(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> {
                 clients[*number] = Client::begin(port);
             }
         }
-        // Whatever this led to was sent before the answers to these.
+        // Ping every client to collect this action's watch events, which precede the ping response.
         for (number, client) in clients.iter_mut().enumerate() {
             let heard = client.ask(&Request::Ping);
             seen.note(number, heard);
@@ -171,7 +172,7 @@ fn play(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> {
     seen.lines
 }
 
-/// What one request led to at its session.
+/// What a session received as a result of one request.
 struct Heard {
     events: Vec<(EventKind, String)>,
     answer: String,
@@ -197,7 +198,7 @@ impl Seen {
     }
 }
 
-/// Numbers of transactions count from the script's first one; times and owners are left out.
+/// Normalizes a response: makes zxids relative to `first_zxid`, and omits times and owners.
 fn relative(answer: &str, first_zxid: i64) -> String {
     let mut text = String::new();
     for field in answer.split_inclusive([',', '}', ' ']) {
@@ -215,7 +216,7 @@ fn relative(answer: &str, first_zxid: i64) -> String {
     text
 }
 
-/// The request, with the script's znode before every path.
+/// Returns the request with `root` prepended to every path.
 fn below(root: &str, request: &Request) -> Request {
     let at = |path: &String| format!("{root}{path}");
     let all = |paths: &Vec<String>| paths.iter().map(at).collect();
@@ -250,7 +251,7 @@ struct Client {
     stream: TcpStream,
     session: Connected,
     xid: i32,
-    /// The newest transaction that it heard of.
+    /// The highest zxid that this client has seen.
     zxid: i64,
 }
 
@@ -262,10 +263,10 @@ impl Client {
         Self { stream, session, xid: 0, zxid: 0 }
     }
 
-    /// Whether a server serves. A session that asked would be one more, and its end would count.
+    /// Whether the server is ready. Uses `srvr`, because an extra session would consume zxids.
     fn reaches(port: u16) -> bool {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        // Who connects while it starts may never hear from it.
+        // Set a timeout: ZooKeeper may never respond on a connection opened during its startup.
         stream.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
         let mut answer = String::new();
         stream.write_all(b"srvr").unwrap();
@@ -278,7 +279,7 @@ impl Client {
         client
     }
 
-    /// Goes on over another connection.
+    /// Resumes the session on a new connection.
     fn reconnect(&mut self, port: u16) {
         self.stream = Self::new(port).stream;
         self.begin_session();

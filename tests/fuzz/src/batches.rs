@@ -1,4 +1,5 @@
-//! Record batches in every codec: what a leader's validation accepts, a reader must be able to read.
+//! Record batches in every codec: what a leader's validation accepts, a reader must be able to
+//! read.
 
 use bytes::Bytes;
 use records::{
@@ -48,11 +49,11 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     })
     .ok()?;
     let declared = Ok(header.records_count as usize);
-    // A leader stores only such a batch without rewriting it.
+    // Check the record count only if offsets are consecutive: a leader rewrites any other batch.
     if in_order && header.records_count - 1 == header.last_offset_delta {
         assert_eq!(read, declared);
     }
-    // Markers are never rewritten.
+    // Skip the rewrite check: control batches are never rewritten.
     if header.is_control() {
         return marker.map(drop);
     }
@@ -68,7 +69,7 @@ fn count_records(batch: &Bytes) -> Result<usize, records::BatchError> {
         .try_fold(0, |count, record| record.map(|_| count + 1))
 }
 
-/// A mutation would almost never get past the length and the CRC.
+/// Fixes the length and CRC of a fuzzed batch, which would otherwise almost never be valid.
 pub(crate) fn with_valid_checksum(input: &[u8]) -> Option<Bytes> {
     let mut batch = Some(input.to_vec()).filter(|it| it.len() >= HEADER_BYTES)?;
     batch[LENGTH].copy_from_slice(&((input.len() - LOG_OVERHEAD_BYTES) as u32).to_be_bytes());

@@ -1,4 +1,5 @@
-//! Logs of `__consumer_offsets` and `__transaction_state`: a coordinator that loads one must be able to run on it.
+//! Logs of `__consumer_offsets` and `__transaction_state`: a coordinator that loads one must be
+//! able to run on it.
 
 use coordinator_state::Record;
 use kafka::Data;
@@ -36,7 +37,8 @@ fn transaction(transaction_status: i8, version: i16) -> Record {
     Record { key: key.to_versioned(0).unwrap(), value: Some(value.to_versioned(version).unwrap()) }
 }
 
-/// Keys and values alternate. An empty value is a tombstone.
+/// Loads the input as a coordinator's log of alternating keys and values. An empty value is a
+/// tombstone.
 pub(crate) fn parse(input: &[u8]) -> Option<()> {
     let parts = framing::split(input);
     let log = parts.chunks(2).map(|pair| Record {

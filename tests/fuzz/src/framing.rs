@@ -1,4 +1,5 @@
-//! Several messages in one input. Unlike a length prefix, a separator survives insertions and deletions.
+//! Splits one fuzz input into messages. Unlike a length prefix, a separator survives insertions and
+//! deletions.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
-//! Sequences of group requests, with their embedded subscriptions, assignments and regular expressions.
+//! Sequences of group requests, with their embedded subscriptions, assignments and regular
+//! expressions.
 
 use std::sync::Arc;
 
@@ -110,7 +111,7 @@ pub(crate) fn load(log: &[Record]) -> Option<Running<Coordinator>> {
     Running::<Coordinator>::load(Config::kafka(), log, |job| Some(job.run()))
 }
 
-/// Also returns the number of requests.
+/// Runs the input's requests on a new group coordinator. Returns it and the number of requests.
 pub(crate) fn serve(input: &[u8]) -> Option<(Running<Coordinator>, usize)> {
     let frames = (0..).zip(framing::split(input)).take(REQUESTS_MAX);
     let requests: Vec<Request> = frames

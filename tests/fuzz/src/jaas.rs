@@ -1,4 +1,4 @@
-//! `sasl.jaas.config` values and JAAS files.
+//! Fuzzes the parsers of `sasl.jaas.config` values and JAAS files.
 
 use authentication::jaas;
 

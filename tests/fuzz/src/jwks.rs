@@ -1,4 +1,4 @@
-//! The key sets of OAuth providers.
+//! Fuzzes the parser of OAuth providers' key sets (JWKS).
 
 use authentication::Mechanism;
 use authentication::oauth::JWKS_URL;

@@ -1,4 +1,5 @@
-//! A snapshot and a segment of Kafka's metadata log: what `janus adopt` accepts, a controller must be able to load.
+//! A snapshot and a segment of Kafka's metadata log: what `janus adopt` accepts, a controller must
+//! be able to load.
 
 use metadata::adopted::{AdoptedMetadata, LogEnd};
 use metadata::identity::frame;
@@ -14,7 +15,8 @@ const SNAPSHOT: &[u8] = include_bytes!(
 const SEGMENT: &[u8] =
     include_bytes!("../../fixtures/kraft/__cluster_metadata-0/00000000000000000000.log");
 
-/// The first part has the snapshot's number of batches and its end offset. Each other part is a batch.
+/// The seed inputs. In each, the first part has the snapshot's batch count and end offset, and
+/// every other part is a batch.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let batches =
         |file: &[u8]| Vec::from_iter(records::batches(file).map(|it| file[it.unwrap().0].to_vec()));

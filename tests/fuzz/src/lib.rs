@@ -16,14 +16,14 @@ mod sasl;
 mod shard;
 
 const MIB: u64 = 1 << 20;
-/// Parsed values and error messages are larger than their input.
+/// The heap allowed per input byte. Parsed values and error messages are larger than their input.
 const HEAP_PER_INPUT_BYTE: u64 = 512;
 
 pub struct Target {
     pub name: &'static str,
     /// Valid inputs to start from.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Returns `None` if the input was rejected.
+    /// Runs the parser under test. Returns `None` if it rejected the input.
     parse: fn(&[u8]) -> Option<()>,
     /// The peak heap usage that is allowed for an input of any size.
     heap_bytes: u64,
@@ -63,7 +63,8 @@ pub static TARGETS: [Target; 10] = [
 ];
 
 impl Target {
-    /// Returns whether the input was accepted.
+    /// Runs the target on one input, checks its heap usage, and returns whether the input was
+    /// accepted.
     pub fn run(&self, input: &[u8]) -> bool {
         let mut is_accepted = false;
         let peak =

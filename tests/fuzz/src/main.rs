@@ -1,4 +1,5 @@
-//! Runs the target that `JANUS_FUZZ_TARGET` names under libFuzzer. Without that variable, it lists the targets.
+//! Runs the target that `JANUS_FUZZ_TARGET` names under libFuzzer. Without that variable, it lists
+//! the targets.
 //!
 //! If `JANUS_FUZZ_SEEDS` names a directory, the target's seeds are written there first.
 

@@ -1,4 +1,4 @@
-//! `server.properties` with its listeners, and the values of dynamic configuration.
+//! Fuzzes the parsers of `server.properties`, its listeners, and dynamic config values.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ const LISTENERS: &str = "node.id=1\nlisteners=A://[::1]:9092,B://:9093\nadvertis
     listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\ninter.broker.listener.name=A\n\
     controller.quorum.voters=101@localhost:9094\nlistener.name.a.max.connections=5\n";
 
-/// One seed per key, because mutations would not find the names.
+/// Returns one seed input per config key, because random mutations would not find the names.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let used =
         config::server_keys().chain(config::topic_keys()).filter(|key| key.usage == Usage::Used);

@@ -1,4 +1,4 @@
-//! The variables of config providers. Only the environment provider is declared, so no file is read.
+//! Fuzzes config provider variables. Only the environment provider is declared, so no file is read.
 
 use config::providers::Providers;
 

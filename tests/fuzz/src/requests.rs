@@ -1,4 +1,4 @@
-//! A request header and a body, of every API and version. The body is also read as the response.
+//! Fuzzes the request decoders of every API and version. The body is also decoded as a response.
 
 use bytes::Bytes;
 use kafka::messages::*;

@@ -1,4 +1,4 @@
-//! The messages of SASL exchanges, on the server and on the client, and the claims of a token.
+//! Fuzzes SASL exchanges, on the server and on the client, and the claims of a token.
 
 use std::io::ErrorKind;
 
@@ -11,7 +11,7 @@ use security::{ScramCredential, ScramMechanism};
 
 use crate::framing;
 
-/// Replaced by the random nonce of the other side, which no mutation could guess.
+/// A placeholder in the input for the peer's random SCRAM nonce, which the fuzzer could not guess.
 const NONCE: &str = "NONCE";
 const CLAIMS: &str = r#"{"sub":"alice","exp":2e9,"nbf":0,"iss":"i","aud":["a"],"scope":"x y"}"#;
 
@@ -37,7 +37,7 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     results.into_iter().chain(others).flatten().next()
 }
 
-/// Returns `None` if the first message is rejected.
+/// Feeds `messages` to the server side of a SASL exchange. Returns `None` if it rejects the first.
 fn server(mechanism: Mechanism, messages: &[Bytes]) -> Option<()> {
     let settings = properties([("janus.sasl.oauthbearer.allow.unsigned", "true")]);
     let mut exchange = Verifier::new(mechanism, &settings, &properties([("user_alice", "secret")]))

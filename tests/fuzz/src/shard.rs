@@ -17,9 +17,10 @@ pub(crate) fn cluster() -> FixedCluster {
 
 pub(crate) struct Running<S: Shard> {
     shard: S,
-    /// Replays what `shard` writes, which must be readable.
+    /// A second shard that replays the records that `shard` writes, to check that they are
+    /// readable.
     follower: S,
-    /// `None`: the call never finishes.
+    /// Computes the outcome of a call that the shard makes, or `None` if the call never finishes.
     call: fn(S::Call) -> Option<S::Outcome>,
     cluster: FixedCluster,
     now_ms: i64,
@@ -28,7 +29,7 @@ pub(crate) struct Running<S: Shard> {
 }
 
 impl<S: Shard> Running<S> {
-    /// Returns `None` if a record of the log is rejected.
+    /// Loads a shard from its log. Returns `None` if a record is rejected.
     pub(crate) fn load(
         config: S::Config,
         log: &[Record],

@@ -1,4 +1,4 @@
-//! Runs many histories in parallel: seeds, files and mutants.
+//! Runs many histories (test scenarios) in parallel, from seeds or files, optionally with a mutant.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::phases;
 use crate::supervisor::{self, Limits};
 use crate::worker::{Job, Worker};
 
-/// The modes that users can choose.
+/// The coordination modes that exist in production, unlike the in-memory mode.
 const REAL_MODES: [Mode; 2] = [Mode::Raft, Mode::Zookeeper];
 const NO_PANIC: &str = "nothing panics while it holds the lock";
 
@@ -68,7 +68,7 @@ pub struct Seeds {
     keep: PathBuf,
 }
 
-/// The result of one history.
+/// The result of one simulation run.
 pub struct Played {
     pub passed: bool,
     pub text: String,
@@ -101,7 +101,7 @@ impl Played {
         Self { passed: false, text }
     }
 
-    /// The digest of everything that was sent, as [`crate::story`] prints it.
+    /// The hash of the run's network traffic, parsed from the output of [`crate::story`].
     fn trace(&self) -> &str {
         self.text.split(", ").find(|part| part.starts_with("trace ")).unwrap_or("no trace")
     }
@@ -131,7 +131,8 @@ impl Campaign {
         Job { name, history: history.to_string(), mode: self.mode, mutant: None, plant: None }
     }
 
-    /// Returns whether each injected delay was attributed to the right failover phase, in both modes.
+    /// Returns whether each injected delay was attributed to the right failover phase, in both
+    /// modes.
     pub fn phases(&self) -> Result<bool, String> {
         let (mut worker, mut passed) = (Worker::start(self.limits)?, true);
         for (mode, phase) in [Mode::Raft, Mode::Zookeeper]
@@ -215,7 +216,8 @@ impl Campaign {
         Ok(is_in_time)
     }
 
-    /// Runs saved histories. Returns whether each passed, or failed as expected if it has a `fails until` line.
+    /// Runs saved histories. Returns whether each passed, or failed as expected if it has a
+    /// `fails until` line.
     pub fn play(&self, files: &[PathBuf]) -> Result<bool, String> {
         let failures = AtomicU64::new(0);
         let is_in_time = self.each(0..files.len() as u64, |worker, index| {
@@ -351,7 +353,7 @@ impl Campaign {
             if passed {
                 return Ok(true);
             }
-            // A seed that also fails without the mutant proves nothing.
+            // Rerun the seed without the mutant: if it still fails, it has not detected the mutant.
             if !worker.run(&Job { mutant: Some(String::new()), ..job })?.0 {
                 let count = unrelated.fetch_add(1, Relaxed) as usize + 1;
                 let error = format!("{count} seeds fail without a mutant; run `simulation seeds`");

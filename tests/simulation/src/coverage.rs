@@ -1,4 +1,4 @@
-//! Counts which families, faults and recovery paths the histories have reached.
+//! Counts which fault families, faults and recovery code paths the simulation runs have covered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
@@ -32,7 +32,7 @@ impl Reached {
         self.0.extend(others.filter(|other| other != name).map(|other| pair(name, &other)));
     }
 
-    /// Adds the paths that the servers of this process have taken.
+    /// Adds the recovery code paths that the simulated servers have executed.
     pub fn with_recovery_paths(mut self) -> Self {
         let taken = RecoveryPath::ALL.iter().filter(|(path, _)| path.was_reached());
         self.0.extend(taken.map(|(_, name)| (*name).to_owned()));
@@ -56,12 +56,12 @@ pub fn without_reached(output: &str) -> String {
     output.split_inclusive('\n').filter(|line| !line.starts_with(LINE)).collect()
 }
 
-/// In how many histories each name was reached.
+/// The number of runs that covered each fault family, fault or recovery path.
 #[derive(Default)]
 pub struct Coverage(BTreeMap<String, u64>);
 
 impl Coverage {
-    /// Counts the output of one history.
+    /// Adds the coverage line in one run's output to the counts.
     pub fn add(&mut self, output: &str) {
         let line = output.lines().find_map(|line| line.strip_prefix(LINE)).unwrap_or_default();
         let names = || line.split_whitespace();
@@ -88,7 +88,7 @@ impl Coverage {
         missing.is_empty()
     }
 
-    /// Returns the names that were never reached.
+    /// Prints the count of each of `names`, and returns those that no run covered.
     fn print(&self, title: &str, names: impl Iterator<Item: ToString>) -> Vec<String> {
         let names: Vec<String> = names.map(|it| it.to_string()).collect();
         let counts: Vec<String> =

@@ -1,7 +1,7 @@
 //! Prints the servers' logs on request, and scans them for errors that clients cannot observe.
 //!
-//! A broker that receives a metadata delta that does not match its image logs an error and requests a full image.
-//! Clients are unaffected, but it indicates a controller bug.
+//! A broker that receives a metadata delta that does not match its image logs an error and requests
+//! a full image. Clients are unaffected, but it indicates a controller bug.
 
 use std::fmt::{self, Write};
 use std::io;
@@ -17,17 +17,20 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::system_calls;
 
-/// The log target under which a broker reports why it ended a controller session. Only inconsistent metadata is logged
-/// at ERROR. The mutant `share-every-difference` verifies that this detection still works.
+/// The log target under which a broker reports why it ended a controller session. Only inconsistent
+/// metadata is logged at ERROR. The mutant `share-every-difference` verifies that this detection
+/// still works.
 const FOLLOWS_CONTROLLER: &str = "janus_broker::control::session";
 
-/// The log target under which a broker asks its operator to decide about a halted follower.
+/// The log target under which a broker reports a follower that halted instead of truncating
+/// committed records.
 const HALTS: &str = "janus_broker::replica::halted";
 
 static WRONG_METADATA: Mutex<Option<String>> = Mutex::new(None);
 static HALTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Sets up logging for this process. `JANUS_LOG` selects the printed lines, and does not affect [`wrong_metadata`].
+/// Sets up logging for this process. `JANUS_LOG` selects the printed lines, and does not affect
+/// [`wrong_metadata`].
 pub fn begin() {
     let printed = tracing_subscriber::fmt::layer()
         .with_writer(io::stderr)
@@ -41,8 +44,8 @@ pub fn begin() {
     tracing_subscriber::registry().with(printed).with(heard).init();
 }
 
-/// Logs openraft's failed debug assertions instead of printing them. They are expected when a raft log loses committed
-/// entries.
+/// Logs openraft's failed debug assertions instead of printing them. They are expected when a raft
+/// log loses committed entries.
 pub fn expect_raft_assertions() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match panic.location() {
@@ -56,7 +59,8 @@ pub fn wrong_metadata() -> Option<String> {
     WRONG_METADATA.lock().expect("nothing panics while it holds the lock").clone()
 }
 
-/// The partitions, as `TOPIC-INDEX`, for which a broker has logged a halt since the last call.
+/// The partitions, as `TOPIC-INDEX`, for which a broker has logged a halted follower since the last
+/// call.
 pub fn take_halted() -> Vec<String> {
     std::mem::take(&mut HALTED.lock().expect("nothing panics while it holds the lock"))
 }
@@ -88,8 +92,8 @@ impl Visit for Message {
     }
 }
 
-/// Prefixes each log line with the simulated time and the node id. Unlike a server's clock reads, this never advances
-/// the clock, so logging cannot change an execution.
+/// Prefixes each log line with the simulated time and the node id. Unlike a server's clock reads,
+/// this never advances the clock, so logging cannot change an execution.
 struct Clock;
 
 impl FormatTime for Clock {

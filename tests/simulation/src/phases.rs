@@ -1,7 +1,8 @@
-//! Checks the lab's critical path: a delay in one step of a failover must show in that phase alone.
+//! Checks how `janus lab` splits a failover into phases: a delay injected into one step must show
+//! in that phase alone.
 //!
-//! Each failover runs with and without the delay. The delay is a real fault, such as a frozen process,
-//! so the servers do not know which phase it is meant for.
+//! Each failover runs with and without the delay. The delay is a real fault, such as a frozen
+//! process, so the servers do not know which phase it is meant for.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ const LEADER: NodeId = 0;
 const FOLLOWERS: [NodeId; 2] = [1, 2];
 const WAIT_MAX: Time = 30 * SECOND;
 
-/// One failover with a delay, which may be 0.
+/// A leader failover with a delay injected into one phase. The delay may be 0.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Plant {
     pub phase: Phase,
@@ -47,7 +48,7 @@ struct Failover {
     events: Vec<Recorded>,
 }
 
-/// Describes how each phase has grown, and returns whether only the planted one has.
+/// Describes how much longer each failover phase took, and returns whether only `planted` grew.
 pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
     let growth = Phase::ALL.map(|it| (it, (delayed.us(it) as i64 - plain.us(it) as i64) / 1000));
     let is_expected = |(phase, ms): &(Phase, i64)| match *phase == planted {
@@ -60,7 +61,7 @@ pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
 }
 
 impl Plant {
-    /// Kills the leader of the partition, and explains the producer's outage.
+    /// Kills the partition's leader, and returns the producer's outage split into failover phases.
     pub fn run(self, history: &History, mode: Mode) -> Path {
         let cluster = Cluster::new(history, "".as_ref(), mode);
         let mut run = Failover { cluster, cursor: Cursor::default(), events: Vec::new() };
@@ -157,7 +158,8 @@ impl Failover {
         assert!(self.run(WAIT_MAX, done), "the cluster made no progress");
     }
 
-    /// All simulated servers share one recorder, so it is read after each turn.
+    /// Runs the cluster until `done` or for `time`, collecting events. All simulated servers share
+    /// one event recorder, so it is read each time a process yields.
     fn run(&mut self, time: Time, done: impl Fn(&[Recorded]) -> bool) -> bool {
         let brokers = self.cluster.layout.broker_nodes();
         self.cluster.world.run_until(time, || {

@@ -1,5 +1,5 @@
-//! Runs one history: starts the cluster, runs clients and faults, waits until the cluster has recovered, reads all
-//! partitions, and runs the checkers.
+//! Runs one history: starts the cluster, runs clients and faults, waits until the cluster has
+//! recovered, reads all partitions, and runs the checkers.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -24,15 +24,18 @@ use crate::system_calls::kernel;
 
 /// How long a cluster may take to come up.
 const START_MAX: Time = 30 * SECOND;
-/// Every ISR must be full within this time after the last fault: the session timeout plus one second.
+/// Every ISR must be full within this time after the last fault: the session timeout plus one
+/// second.
 const RECOVERY_MAX: Time = 4 * SECOND;
 /// On a throttled ensemble, a controller that starts needs this long to check and load the tree.
 const SLOW_ENSEMBLE_LOAD: Time = 4 * SECOND;
-/// A leader or active controller that is partitioned from the brokers must be replaced within this time.
+/// A leader or active controller that is partitioned from the brokers must be replaced within this
+/// time.
 const HANDOVER_MAX: Time = 8 * SECOND;
 /// How often a leader checks for lagging followers.
 const LOOK_INTERVAL: Time = 5 * SECOND;
-/// The time limit for all clients. Every step completes or times out, so they normally finish much earlier.
+/// The time limit for all clients. Every step completes or times out, so they normally finish much
+/// earlier.
 const CLIENTS_MAX: Time = 600 * SECOND;
 /// The interval between checks of the cluster while no fault is due.
 const GLANCE: Time = 500 * MILLISECOND;
@@ -117,7 +120,8 @@ impl Play {
         check_transactions(&self.history, &self.cluster, evidence);
     }
 
-    /// Runs another cluster with the same cluster id and topic names on the same machines. Returns its disks.
+    /// Runs another cluster with the same cluster id and topic names on the same machines. Returns
+    /// its disks.
     fn run_foreign_cluster(&mut self) -> Backup {
         self.cluster.start_all();
         let started = self.becomes_whole(START_MAX);
@@ -145,7 +149,8 @@ impl Play {
         self.cluster.world.start(node, async move { operator.follow(runbook, controllers).await });
     }
 
-    /// Returns cells that receive the clients' start time, and whether all of them have finished.
+    /// Starts the clients. The returned cells receive their start time, and whether all have
+    /// finished.
     fn start_clients(&mut self) -> (Rc<Cell<Option<Time>>>, Rc<Cell<bool>>) {
         let (began, finished) = (Rc::new(Cell::new(None)), Rc::new(Cell::new(false)));
         let (tell_began, tell_finished) = (began.clone(), finished.clone());
@@ -257,7 +262,8 @@ impl Play {
         }
     }
 
-    /// A follower that lagged for less than `replica.lag.time.max.ms` must stay in the ISR, unless it is partitioned.
+    /// Checks that no follower left an ISR before lagging for `replica.lag.time.max.ms`, unless it
+    /// was partitioned.
     fn check_leavers(&self) {
         let lag_max_ms =
             self.history.settings.iter().find(|it| it.key == "replica.lag.time.max.ms");
@@ -273,10 +279,11 @@ impl Play {
         }
     }
 
-    /// Within [`HANDOVER_MAX`], a leader or active controller that is partitioned from the brokers must be replaced,
-    /// and a broker that gets no controller responses must be fenced.
+    /// Within [`HANDOVER_MAX`], a leader or active controller that is partitioned from the brokers
+    /// must be replaced, and a broker that gets no controller responses must be fenced.
     fn check_isolated(&self) {
-        // After a mode switch, the new controller restarts all broker sessions, and leaders' timeouts restart too.
+        // After a mode switch, the new controller restarts all broker sessions, and leaders'
+        // timeouts restart too.
         if now() <= self.cluster.metadata.switched_at() + HANDOVER_MAX {
             return;
         }
@@ -326,9 +333,11 @@ impl Play {
         }
     }
 
-    /// Partitions that an isolated broker led must have another leader, and those that it follows must not wait for it.
+    /// Checks that an isolated broker has lost its leaderships, and that other leaders do not wait
+    /// for it.
     fn check_isolated_broker(&self, isolated: i32, isolated_since: Time) {
-        // A leader keeps partitions with unreplicated acks=1 records, because resigning would lose them.
+        // A leader keeps partitions with unreplicated acks=1 records, because resigning would lose
+        // them.
         let hasty = self.history.clients.iter().filter(|it| it.producer == Producer::Hasty);
         let hasty: Vec<&str> = hasty.flat_map(|it| &it.steps).filter_map(topic_written).collect();
         let may_keep = |it: &metadata::Partition| {
@@ -343,7 +352,8 @@ impl Play {
             };
             waiting.filter_map(named).collect()
         });
-        // A leader elected during the fault may take longer: only its periodic lag check detects the follower.
+        // A leader elected during the fault may take longer: only its periodic lag check detects
+        // the follower.
         let long = |topic, partition| {
             let leading = metadata.leading(topic, partition);
             leading.is_some_and(|(_, since)| {

@@ -1,4 +1,4 @@
-//! The directory in memory that holds all files of one history.
+//! The tmpfs directory that holds all files of one simulation run.
 
 use std::fs::File;
 use std::io;
@@ -10,12 +10,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 const PARENT: &str = "/dev/shm";
 const PREFIX: &str = "janus-history-";
-/// A newer directory may be unlocked because its owner is about to lock it.
+/// The age at which an unlocked directory counts as abandoned. A newer one may be about to be
+/// locked.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 static ENTERED: OnceLock<PathBuf> = OnceLock::new();
 
-/// Owned by the parent of the history's process, so that it is removed however that process ends.
+/// A run's temporary directory. The parent process owns it, so it is removed however the run ends.
 pub struct Scratch {
     path: PathBuf,
     _lock: File,
@@ -23,7 +24,7 @@ pub struct Scratch {
 
 impl Scratch {
     pub fn create() -> io::Result<Self> {
-        // Process ids repeat across namespaces.
+        // Add a timestamp to the name, because process ids repeat across PID namespaces.
         let nanoseconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
         let path = parent().join(format!("{PREFIX}{}-{nanoseconds}", std::process::id()));
         std::fs::create_dir(&path)?;
@@ -32,13 +33,13 @@ impl Scratch {
         Ok(Self { path, _lock: lock })
     }
 
-    /// Makes it the working directory. Servers then use relative paths, so their messages are the
-    /// same in every run.
+    /// Changes into this directory. Servers then use relative paths, so their messages are the same
+    /// in every run.
     pub fn enter(&self) -> io::Result<()> {
         std::env::set_current_dir(ENTERED.get_or_init(|| self.path.clone()))
     }
 
-    /// The memory that its files take.
+    /// The memory used by the files in this directory.
     pub fn size_bytes(&self) -> u64 {
         size_bytes(&self.path)
     }
@@ -54,7 +55,7 @@ impl Drop for Scratch {
 pub fn path_for_removed_files() -> PathBuf {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let name = format!("removed-{}-{}", std::process::id(), COUNT.fetch_add(1, Relaxed));
-    // The kernel's unit tests run without a history.
+    // Use a default path in the simulated kernel's unit tests, which have no scratch directory.
     ENTERED.get().map_or(Path::new("/dev/shm/janus-sim"), PathBuf::as_path).join(name)
 }
 

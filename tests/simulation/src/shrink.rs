@@ -27,7 +27,7 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
             }
             runs += 1;
             if failure_of(&less)?.as_ref() == Some(&failure) {
-                // The next part has this index now.
+                // Do not advance `index`: the removal moved the next part to it.
                 (history, is_shorter) = (less, true);
                 write(file, &history.to_string())?;
             } else {
@@ -40,11 +40,13 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     Ok(())
 }
 
-/// The history without its part number `index`, counting large parts first. `None` if `index` is out of range.
+/// The history without its part number `index`, counting large parts first. `None` if `index` is
+/// out of range.
 fn without(history: &History, index: usize) -> Option<History> {
     let mut left = history.clone();
     let mut index = index;
-    /// Removes the element at `index` if it is in range. Otherwise subtracts the list's length from `index`.
+    /// Removes the element at `index` if it is in range. Otherwise subtracts the list's length from
+    /// `index`.
     fn remove<T>(list: &mut Vec<T>, index: &mut usize) -> bool {
         if *index < list.len() {
             list.remove(*index);

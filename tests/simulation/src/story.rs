@@ -1,4 +1,5 @@
-//! Formats the result of a history: a summary if it passed, or the events that led to the violation.
+//! Formats the result of a history: a summary if it passed, or the events that led to the
+//! violation.
 
 use std::fmt::Write;
 use std::time::Duration;

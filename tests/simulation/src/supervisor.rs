@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use crate::scratch::Scratch;
 
-/// A typical history takes less than a hundredth of this. An unoptimized build is six times slower.
+/// The CPU time limit of one run. A typical run takes under 1% of it. An unoptimized build is six
+/// times slower.
 const CPU_SECONDS_MAX: u64 = if cfg!(debug_assertions) { 240 } else { 60 };
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// How much output is kept of a history that was stopped.
+/// How much output is kept from a run that the supervisor stopped.
 const EXCERPT_BYTES: usize = 4 << 10;
 const CHECK_INTERVAL_MS: i32 = 200;
 
@@ -108,7 +109,7 @@ fn confine(output: i32) {
         if !is_traced {
             libc::dup2(output, libc::STDERR_FILENO);
         }
-        // With equal limits, the signal would be SIGKILL instead of SIGXCPU.
+        // Set the hard limit above the soft one, so that the signal is SIGXCPU instead of SIGKILL.
         libc::setrlimit(libc::RLIMIT_CPU, &limit(CPU_SECONDS_MAX, CPU_SECONDS_MAX + 1));
         libc::setrlimit(libc::RLIMIT_FSIZE, &limit(FILE_BYTES_MAX, FILE_BYTES_MAX));
         libc::setrlimit(libc::RLIMIT_CORE, &limit(0, 0));

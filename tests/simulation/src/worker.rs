@@ -1,7 +1,7 @@
 //! A process that runs one history after another, each in a fork of itself.
 //!
-//! Every history needs its own process. Loading libraries and computing tables would take a third of
-//! the time of a short history, so a worker does that once, before it forks.
+//! Every history needs its own process. Loading libraries and computing tables would take a third
+//! of the time of a short history, so a worker does that once, before it forks.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -18,18 +18,19 @@ use crate::{history, logs, play, scratch, story, system_calls};
 /// A request to run one history.
 #[derive(Serialize, Deserialize)]
 pub struct Job {
-    /// The seed or the file, for the output.
+    /// The seed or file name that labels this run in the output.
     pub name: String,
-    /// The history as text.
+    /// The scenario to run, in the format of `history/text`.
     pub history: String,
     pub mode: Mode,
     /// The mutant to enable. If `None`, the worker's `JANUS_MISTAKE` applies.
     pub mutant: Option<String>,
-    /// Runs this failover on the history's cluster instead, and prints its critical path as JSON.
+    /// If set, the worker runs this failover instead of the scenario, and prints its phases as
+    /// JSON.
     pub plant: Option<Plant>,
 }
 
-/// The campaign's handle to a worker process.
+/// The parent process's handle to a worker process.
 pub struct Worker {
     process: Child,
     output: BufReader<ChildStdout>,
@@ -77,7 +78,7 @@ impl Drop for Worker {
 /// The main loop of a worker process.
 pub fn work(limits: Limits) -> io::Result<()> {
     scratch::remove_abandoned();
-    // Openraft's statistics compute large tables at first use.
+    // Compute openraft's large histogram tables now, so that each fork does not repeat the work.
     let _tables: base2histogram::Histogram = base2histogram::Histogram::new();
     for request in io::stdin().lines() {
         let job: Job = serde_json::from_str(&request?)?;

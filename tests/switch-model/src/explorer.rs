@@ -1,4 +1,5 @@
-//! A breadth-first model checker. It checks the invariants, and that every state can reach a healthy one.
+//! A breadth-first model checker. It checks the invariants, and that every state can reach a
+//! healthy one.
 
 use std::fmt::{Debug, Display};
 use std::hash::{Hash, Hasher};
@@ -14,10 +15,11 @@ pub(crate) trait Model {
     fn steps(&self, state: &Self::State, take: &mut dyn FnMut(Kind, Self::Step, Self::State));
     /// The invariant that this state violates, if any.
     fn broken(&self, state: &Self::State) -> Option<&'static str>;
-    /// Whether the state is healthy. Every state must be able to reach a healthy one without faults or operator
-    /// actions.
+    /// Whether the state is healthy. Every state must be able to reach a healthy one without faults
+    /// or operator actions.
     fn good(&self, state: &Self::State) -> bool;
-    /// The newest serving generation. Shows that the exploration is not vacuous.
+    /// The newest store generation that serves in `state`. It shows that the exploration reaches a
+    /// switch.
     fn reached(&self, state: &Self::State) -> u8;
     /// The representative of all states that differ only in process IDs (symmetry reduction).
     fn canonical(&self, state: &Self::State) -> Self::State;
@@ -27,7 +29,8 @@ pub(crate) trait Model {
 pub(crate) enum Kind {
     /// A step that the system takes by itself.
     Program,
-    /// An external event that is not guaranteed to occur: a crash, a session expiry, or an operator or client action.
+    /// An external event that is not guaranteed to occur: a crash, a session expiry, or an operator
+    /// or client action.
     Outside,
 }
 

@@ -1,8 +1,8 @@
 //! Models the leases of two brokers during a mode switch.
 //!
-//! Controller `A` leads the source store, and `T` the target store. A lease and a session both last three ticks from
-//! the same heartbeat. The hazard is that T moves leadership off a broker that still considers its lease valid, and so
-//! acknowledges records that no other replica has.
+//! Controller `A` leads the source store, and `T` the target store. A lease and a session both last
+//! three ticks from the same heartbeat. The hazard is that T moves leadership off a broker that
+//! still considers its lease valid, and so acknowledges records that no other replica has.
 
 use std::fmt;
 
@@ -14,15 +14,15 @@ const FULL: u8 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Stage {
-    /// A is active while the metadata is copied.
+    /// The source controller is active while the metadata is copied.
     Serving,
-    /// A has frozen metadata changes.
+    /// The source controller has frozen metadata changes.
     Frozen,
-    /// A has sent the record of the commit point.
+    /// The source controller has sent the record that commits the switch.
     Sent,
-    /// The source store has committed that record.
+    /// The source store has committed the switch record.
     Left,
-    /// T is active.
+    /// The target controller is active.
     Taken,
 }
 
@@ -43,12 +43,14 @@ struct Broker {
     ensemble: u8,
     znode: bool,
     cut_off: bool,
-    /// Whether the lease needs the ensemble, too.
+    /// Whether the broker's lease also requires a live ZooKeeper session.
     needs_ensemble: bool,
-    /// The lease expired. A heartbeat response restores it only if the broker's metadata is up to date.
+    /// The lease expired. A heartbeat response restores it only if the broker's metadata is up to
+    /// date.
     lapsed: bool,
     fenced: Fenced,
-    /// The ticks left in its session with the active controller. `heard` is set once T has received its heartbeat.
+    /// The ticks left in the broker's session with the active controller. `heard` is set once the
+    /// target controller has received its heartbeat.
     session: u8,
     heard: bool,
 }
@@ -56,7 +58,7 @@ struct Broker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct World {
     stage: Stage,
-    /// A does not know yet whether its record was committed.
+    /// The source controller does not know yet whether its switch record was committed.
     a_waits: bool,
     brokers: [Broker; BROKERS],
     faults_left: u8,
@@ -66,14 +68,15 @@ pub(crate) struct World {
 
 #[derive(Clone, Copy)]
 struct Rules {
-    /// A renews no leases between sending the record and learning the outcome.
+    /// The source controller renews no leases between sending the switch record and learning the
+    /// outcome.
     a_falls_silent: bool,
-    /// T requires a broker's znode only after that broker's first heartbeat, by which time the broker's lease depends
-    /// on it too.
+    /// The target controller requires a broker's znode only after that broker's first heartbeat, by
+    /// which time the broker's lease depends on it too.
     t_hears_first: bool,
-    /// T starts every broker with a full session timeout.
+    /// The target controller starts every broker with a full session timeout.
     fresh_sessions: bool,
-    /// A waits until all znodes exist.
+    /// The source controller waits until every broker's znode exists.
     waits_for_znodes: bool,
     /// Brokers track the ZooKeeper lease before it is required.
     counts_early: bool,
@@ -197,7 +200,8 @@ impl Model for Leases {
             go(Kind::Program, "A learns that it is over", 0, staged(world.stage, false));
         }
 
-        // Advance the clock. With `calm`, no broker misses a heartbeat that a controller would respond to.
+        // Advance the clock. With `calm`, no broker misses a heartbeat that a controller would
+        // respond to.
         let asked = |it: &Broker| !self.is_answered(world, it) || it.beats == FULL;
         let gap = world.brokers.iter().any(|it| !self.is_answered(world, it));
         if !self.calm || (world.brokers.iter().all(asked) && (!gap || world.gap == 0)) {
@@ -222,7 +226,8 @@ impl Model for Leases {
             };
             let active = it.follows_t == (world.stage == Stage::Taken);
 
-            // A heartbeat response identifies the responder's latest change. A deposed A does not know of T's changes.
+            // A heartbeat response identifies the responder's latest metadata change. A deposed
+            // source controller does not know of the target's changes.
             if self.is_answered(world, it) {
                 let next = with(&|it| {
                     it.beats = FULL;
@@ -245,8 +250,8 @@ impl Model for Leases {
                 go(Kind::Program, "{b} finds T", b, next);
             }
 
-            // The broker's ZooKeeper session, needed from step 3 of a switch to ZooKeeper, and throughout a switch to
-            // raft.
+            // The broker's ZooKeeper session, needed from step 3 of a switch to ZooKeeper, and
+            // throughout a switch to raft.
             if !it.cut_off && (!it.znode || it.ensemble < FULL) {
                 let next = with(&|it| (it.znode, it.ensemble) = (true, FULL));
                 go(Kind::Program, "the ensemble answers {b}", b, next);

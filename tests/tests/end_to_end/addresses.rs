@@ -1,4 +1,4 @@
-//! Addresses and ids as operators write them: copied, abbreviated, and changed later.
+//! Tests server addresses and node ids that operators duplicate, abbreviate or change later.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use tests::{
 const MACHINES: [usize; 3] = [1, 2, 3];
 const UNITS: [&str; 2] = ["janus-broker", "janus-controller"];
 
-/// A broker with the file of broker 1, an empty disk, and these changes.
+/// A broker with the config file of broker 1, an empty disk, and these config changes.
 fn copy_of_broker_1(cluster: &Cluster, name: &str, changes: &[(&str, &str)]) -> Program {
     let directory = cluster.folder().join(name);
     let own = [
@@ -127,7 +127,7 @@ impl Site<'_> {
         }
     }
 
-    /// The name `zk.test` resolves to all servers.
+    /// Starts the ZooKeeper ensemble. The name `zk.test` resolves to all its servers.
     fn start_ensemble(&self) {
         let machines = self.machines;
         machines.write_hosts(&MACHINES.map(|n| format!("{} zk.test\n", self.ip(n))).concat());

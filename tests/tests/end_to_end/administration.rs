@@ -69,7 +69,8 @@ impl Model {
             8 => (format!("topics move --balance{dry_run}"), true),
             9 => {
                 let factor = self.random.random_range(3..=5_usize);
-                // A topic that is on every running broker would prevent all later drains.
+                // Delete the extra topic again: one that is on every running broker would prevent
+                // all later drains.
                 match self.assignment.keys().find(|(topic, _)| topic.starts_with("extra")) {
                     Some((topic, _)) => (format!("topics delete {topic} --yes"), true),
                     None => (

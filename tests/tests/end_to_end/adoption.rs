@@ -108,7 +108,8 @@ fn a_kraft_node_keeps_its_data_and_cannot_return_once_it_has_served() {
     }
     assert_blocked(node.adopt("undo"), "a Janus broker has started");
 
-    // A lost store must not be replaced with the outdated copy.
+    // Delete the metadata store: the controller must not fall back to the outdated metadata from
+    // Kafka.
     fs::remove_dir_all(node.path("controller/metadata")).unwrap();
     fs::remove_file(node.path("controller/metadata.checkpoint")).unwrap();
     node.server("controller").start().wait_for("rejection", |it| it.contains("rejected as empty"));

@@ -33,7 +33,7 @@ pub(crate) fn answers_are_those_of_kafka(cluster: &Cluster) {
     only_coordinators_write_to_internal_topics(cluster, broker);
 }
 
-/// A lagging consumer whose `min_bytes` exceeds its `partition_max_bytes`.
+/// A lagging consumer's fetch must not wait when its `min_bytes` exceeds its `partition_max_bytes`.
 fn nobody_waits_for_more_than_an_answer_takes(broker: &mut TcpStream) {
     for _ in 0..10 {
         let mut batch = BatchBuilder::new(0);
@@ -59,7 +59,8 @@ fn nobody_waits_for_more_than_an_answer_takes(broker: &mut TcpStream) {
     assert!((1..=400).contains(&records.len()), "{} bytes", records.len());
 }
 
-/// The next coordinator would load a client's records as its own state.
+/// Clients must not produce to internal topics: the next coordinator would load the records as its
+/// state.
 fn only_coordinators_write_to_internal_topics(cluster: &Cluster, broker: &mut TcpStream) {
     cluster.janus("consume latest --group readers --from-beginning --max 1").success();
     let mut batch = BatchBuilder::new(0);

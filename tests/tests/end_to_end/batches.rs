@@ -25,8 +25,8 @@ fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
 }
 
-/// As kafka-go writes it: the header's largest timestamp is that of the last record. Only the
-/// record at index 1 has a key.
+/// Builds a batch as kafka-go does, with the last record's timestamp as the header's maximum. Only
+/// the record at index 1 has a key.
 fn timed(codec: Codec, timestamps: &[i64]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(0);
     (builder.compression, builder.max_timestamp) = (codec, timestamps.last().copied());

@@ -8,7 +8,7 @@ use tests::with_cluster;
 
 const PARTITIONS: i32 = 3;
 
-/// A third of the lines must exceed kcat's producer queue.
+/// The number of lines to produce. A third of them must exceed kcat's producer queue.
 fn line_count() -> usize {
     tests::sized(360_000, 1_000_000)
 }

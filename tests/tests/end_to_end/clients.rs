@@ -85,7 +85,7 @@ fn soak_the_go_example_prints_what_the_manual_shows() {
             .words("-C ../docs/examples/go run .")
             .argument(&cluster.bootstrap)
             .variable("CGO_ENABLED", "0")
-            // The first run compiles franz-go.
+            // Allow extra time: the first run compiles franz-go.
             .limit(Duration::from_secs(300));
         check_example(cluster, go);
     });

@@ -1,4 +1,4 @@
-//! What scripts rely on: the documents of `janus ... -o json`, exit statuses, errors.
+//! Tests what scripts rely on: the output of `janus ... -o json`, exit statuses and errors.
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};

@@ -77,7 +77,7 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
         let (_console, url) = console(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&url);
         browser.wait_for("everything is well", &contains("All replicas are in sync"));
-        // A reload would clear this flag.
+        // Set a flag that a reload would clear, to check later that the page updated in place.
         browser.evaluate("(window.isTheSame = true)");
         let killed = Instant::now();
         browser.click(&format!("[aria-label='Kill broker {leader}']"));

@@ -6,7 +6,7 @@ use tests::{Browser, Cluster};
 
 use crate::console::{contains, fill};
 
-/// 2026-12-25T09:00:00+01:00
+/// 2026-12-25T09:00:00+01:00, in milliseconds since the Unix epoch.
 const NINE: i64 = 1_798_185_600_000;
 const HOUR: i64 = 3_600_000;
 
@@ -82,7 +82,8 @@ pub(crate) fn check_parsers(browser: &Browser) {
     assert_rejects(browser, "parsePosition", &["-1,000s"], "is not");
 }
 
-/// The browser must show a topic with more than 1,005 records in every partition.
+/// Checks the fields that choose where reading starts. The browser must show a topic with more than
+/// 1,005 records in every partition.
 pub(crate) fn check_start_fields(browser: &Browser) {
     let read_from = |start: &str, text: &str, result: &str| {
         browser.click(&format!("[name=start][value={start}]"));
@@ -117,7 +118,8 @@ pub(crate) fn check_download(browser: &Browser, cluster: &Cluster, url: &str) {
     assert!(values == [value.as_str(), "short"], "{} bytes", file.to_string().len());
 }
 
-/// Events at almost the same time, and lines at the top of a narrow chart.
+/// Checks the chart labels of nearly simultaneous events, and of lines at the top of a narrow
+/// chart.
 pub(crate) fn check_chart_labels(browser: &Browser) {
     let script = "import('/draw.js').then(({ overTime }) => {
         const marks = [59e3, 60e3, 61e3, 119e3].map(at => ({ at, text: 'Broker 1 is back' }));

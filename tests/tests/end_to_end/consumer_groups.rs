@@ -38,8 +38,8 @@ impl Workload<'_> {
         })
     }
 
-    /// Waits until both clients have `each` partitions, and then until they have committed a new
-    /// record in all.
+    /// Waits until both clients own `each` partitions and have committed a new record in all of
+    /// them.
     fn round(&mut self, group_type: &str, [java, librdkafka]: [&str; 2], each: usize) -> Value {
         let clients = [format!("java-{java}"), format!("librdkafka-{librdkafka}")];
         let group = self.wait_for(
@@ -183,7 +183,8 @@ fn administrators_page_through_topics_and_control_the_protocol() {
     });
 }
 
-/// The partitions in each page of two.
+/// Pages through DescribeTopicPartitions two partitions at a time, and returns each page's
+/// partitions.
 fn pages(broker: &mut TcpStream, topics: &[&str]) -> Vec<String> {
     let topics = topics.iter().map(|name| TopicRequest { name: (*name).into() }).collect();
     let mut request =

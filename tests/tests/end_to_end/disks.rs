@@ -24,7 +24,7 @@ use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire;
 use crate::zombies::{answer_of, one_record};
 
-/// Large enough for a test's records, and small enough to fill quickly.
+/// The size of a test disk: large enough for a test's records, and small enough to fill quickly.
 const DISK_MEGABYTES: usize = 128;
 
 /// The name of a broker's second log directory, a sibling of its first.
@@ -106,7 +106,7 @@ fn log_of(cluster: &Cluster, broker: i64, partition: &str) -> Vec<u8> {
     segments.iter().flat_map(|segment| fs::read(segment).unwrap()).collect()
 }
 
-/// The brokers must be stopped.
+/// Asserts that all three brokers have identical logs of `partitions`. They must be stopped.
 pub(crate) fn assert_logs_are_equal(cluster: &Cluster, partitions: &[&str]) {
     for partition in partitions {
         let first = log_of(cluster, 1, partition);
@@ -447,7 +447,7 @@ fn a_slow_disk_holds_up_writers_only() {
         });
         // The disk was busy for longer than a session, which must not get the broker fenced.
         assert_eq!(epoch(), before, "the broker was fenced");
-        // A graceful shutdown would take a second for each file.
+        // Kill the broker: on the slow disk, a graceful shutdown would take a second for each file.
         cluster.kill(&format!("broker {broker}"));
     });
 }

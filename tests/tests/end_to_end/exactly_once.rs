@@ -34,7 +34,7 @@ impl<'a> Producers<'a> {
         Self { program, process: program().start() }
     }
 
-    /// Returns the output of the killed process.
+    /// Kills and restarts the producer process, and returns the output of the killed one.
     fn restart(&mut self) -> Vec<String> {
         std::mem::replace(self, Self::start(self.program)).kill()
     }
@@ -135,7 +135,7 @@ fn count_through_faults(cluster: &Cluster, java: &JavaClient, kills: usize) {
     ));
 }
 
-/// Returns the output of the killed producers.
+/// Kills servers and producers, and switches the mode twice. Returns the killed producers' output.
 fn inject_faults(
     cluster: &Cluster,
     producers: &mut [Producers<'_>; 2],
@@ -183,7 +183,8 @@ fn copies(output: &str) -> BTreeMap<String, usize> {
 #[test]
 fn transactions_need_the_feature_level_and_work_on_one_broker() {
     with_cluster(&["--brokers 1 --controllers 1 --feature janus.version=2"], |cluster| {
-        // Some clients retry any error from FindCoordinator, but all treat this one as final.
+        // InitProducerId must be the request that fails: some clients retry any FindCoordinator
+        // error, but all treat this one as final.
         let broker = &mut TcpStream::connect(&cluster.bootstrap).unwrap();
         let find =
             FindCoordinatorRequest { key_type: 1, key: "payments".into(), ..Default::default() };

@@ -1,4 +1,4 @@
-//! `flush.messages` with real threads, which the simulation lacks.
+//! Tests `flush.messages` with real threads, which the simulation lacks.
 
 use std::fs;
 use std::io::{ErrorKind, Write};

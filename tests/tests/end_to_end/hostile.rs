@@ -28,7 +28,7 @@ use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire::{self, ask};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// A version that identifies topics by name.
+/// A Produce version that identifies topics by name.
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 11;
 const LIST_OFFSETS_VERSION: i16 = 7;
@@ -46,7 +46,7 @@ const HALF_REQUESTS: usize = 200;
 const HALF_REQUESTS_CLOSED: usize = 8;
 /// Time between two records of the well-behaved client.
 const HONEST_INTERVAL: Duration = Duration::from_millis(5);
-/// Exceeds the broker's limit on the decompressed size of a batch.
+/// A decompressed batch size that exceeds the broker's limit.
 const BOMB_BYTES: usize = 200 << 20;
 
 /// Every port of every server, with its name.
@@ -209,7 +209,7 @@ fn connect_to(cluster: &Cluster, broker: i64) -> TcpStream {
     connect(addresses(cluster)[broker as usize - 1])
 }
 
-/// The clients' port of each broker, in their order.
+/// The client port of each broker, in broker order.
 fn addresses(cluster: &Cluster) -> Vec<u16> {
     let port = |address: &str| address.rsplit(':').next().unwrap().parse().unwrap();
     cluster.bootstrap.split(',').map(port).collect()

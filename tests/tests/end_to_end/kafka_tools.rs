@@ -322,7 +322,7 @@ pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
         |words: &str| tool(cluster, "kafka-configs", &format!("--broker-logger 1 {words}"));
     loggers("--alter --add-config janus_broker.replica=TRACE,audit=FATAL");
     loggers("--alter --delete-config audit");
-    // Some levels are ERROR, which `tool` would take for a failure.
+    // Bypass `tool`, which would mistake the log level ERROR in this output for a failure.
     let described = cluster.kafka_tool("kafka-configs", "--broker-logger 1 --describe").success();
     has(&described, &["janus_broker.replica=TRACE", "audit=INFO", "root=INFO"]);
     // The first change disabled audit logging, so the second was not logged.

@@ -164,7 +164,7 @@ fn campaigns_keep_a_table_of_what_has_passed_so_far() {
         let table = fs::read_to_string(out.join("campaigns.md")).ok()?;
         Mode::ALL.iter().all(|mode| table.contains(&row(*mode))).then_some(table)
     });
-    // The verdict also depends on timing; these counts do not.
+    // Assert the counts instead of the verdict, which also depends on timing.
     for mode in Mode::ALL {
         let cells = table.lines().find_map(|line| line.strip_prefix(&row(mode))).unwrap();
         let counts: Vec<&str> = cells.split('|').map(str::trim).collect();
@@ -211,7 +211,8 @@ const MISTAKES: [(&str, &str, &str); 3] = [
         "replicas_differ",
     ),
 ];
-/// A mutant may need several runs, because a record must be in flight when the fault occurs.
+/// How many runs may be needed to detect a mutant: a record must be in flight when the fault
+/// occurs.
 const MISTAKE_RUNS: u32 = 10;
 
 #[test]

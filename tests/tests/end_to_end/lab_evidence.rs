@@ -324,7 +324,8 @@ fn soak_an_honest_description_passes_and_its_printed_command_reproduces_a_failur
     again.assert("fail", "exceeding the limit of 1 ms");
     assert_eq!(again.file("run.json"), ran.file("run.json").replace("my test", "experiment"));
     assert_eq!(again.file("systems.json"), ran.file("systems.json"));
-    // `janus down` does not know a broker that the description has started itself.
+    // Save the pid to kill the broker later: `janus down` does not know one that this command
+    // started.
     let start = format!("{background} echo $! > started");
     let system = lab.disposable(25_000, &[("start", &start)]);
     let ran = lab.run_beside(&lab.experiment("kill = 'leader 0'", ""), "background", &system, "");

@@ -7,7 +7,7 @@ use tests::{Browser, with_cluster};
 
 use crate::console::{TEXT, console, contains};
 
-/// Operates the replay of a killed leader in both modes.
+/// Tests the controls of a report's replay of a leader kill, in both modes.
 pub(crate) fn check_replay(page: &Path) {
     let browser = Browser::open(&format!("file://{}", page.display()));
     let text = |selector: &str| {
@@ -57,7 +57,7 @@ fn soak_the_console_lists_all_of_twenty_short_outages() {
         browser.wait_for("a healthy cluster", &contains("All replicas are in sync"));
         for broker in (1..=3).cycle().take(20) {
             cluster.kill(&format!("broker {broker}"));
-            // The length of the outage.
+            // Keep the broker down for one second.
             std::thread::sleep(Duration::from_secs(1));
             cluster.janus(&format!("start broker {broker}")).success();
             cluster.wait_until_in_sync();

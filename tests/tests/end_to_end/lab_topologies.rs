@@ -1,4 +1,4 @@
-//! Regions, links inside the ZooKeeper ensemble, and clock skew.
+//! Tests `janus lab` with regions, link faults inside the ZooKeeper ensemble, and clock skew.
 
 use serde_json::Value;
 use tests::{janus, report};

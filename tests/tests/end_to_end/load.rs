@@ -1,4 +1,4 @@
-//! Runs a load during a test, and checks its history afterwards.
+//! Produces and consumes during a test, and verifies the recorded operations afterwards.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -8,12 +8,12 @@ use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, eventually, report};
 use tokio::runtime::Runtime;
 
-/// Records of half a second of load.
+/// The number of records that the load produces in half a second.
 const FLOW_RECORDS: u64 = 500;
 /// The maximum age of a pending record in a healthy load, even on a slow machine.
 const BACKLOG_MAX_MS: u64 = 100;
 
-/// Runs a load on the topic `orders` during `test`, and checks its history.
+/// Runs a load on the topic `orders` during `test`, and verifies its writes and reads.
 pub(crate) fn under_load(cluster: &Cluster, test: impl FnOnce(&Load)) -> LoadReport {
     under(|options| options, cluster, test)
 }
@@ -27,7 +27,7 @@ pub(crate) fn under(
     run(kind(LoadOptions::new(&Bootstrap::plaintext(&cluster.bootstrap), "orders")), test)
 }
 
-/// Runs a load during `test`, and checks its history.
+/// Runs a load during `test`, and verifies its writes and reads.
 pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport {
     let runtime = Runtime::new().unwrap();
     let load = runtime.block_on(Load::start(options)).unwrap();

@@ -15,7 +15,7 @@ use tests::{
 
 use crate::load::{assert_nothing_broken, run, wait_until_it_flows};
 
-/// Which machine is partitioned.
+/// One of the roles that select which machine is partitioned from the network.
 const ACTIVE_CONTROLLER: &str = "the active controller's machine";
 const ANOTHER: &str = "a standby's machine";
 const ENSEMBLE_LEADER: &str = "the ensemble leader's machine";

@@ -9,7 +9,8 @@ use tempfile::TempDir;
 use tests::manual::{assert_generated, code_blocks, examples, read, root};
 use tests::{Program, binaries, janus};
 
-/// Make runs this test with the programs already built, so its targets get only a dry run.
+/// Shell setup for the manual's commands. The binaries are already built, so `make` only does a dry
+/// run.
 const PRELUDE: &str = r#"
 cd "$HOME"
 make() { MAKEFLAGS= command make --dry-run -C "$SOURCES" "$@" >/dev/null; }
@@ -103,7 +104,7 @@ fn the_cli_reference_is_current() {
     assert_generated("docs/reference/cli.md", &programs.map(reference).concat());
 }
 
-/// The sections of a command and its subcommands.
+/// Generates the reference sections of a command and its subcommands.
 fn reference(command: &str) -> String {
     let depth = command.split(' ').count();
     let (description, _) = help(command, "--help");
@@ -117,7 +118,8 @@ fn reference(command: &str) -> String {
         if usage.contains("\nExample") || !subcommands(&usage).is_empty() {
             children += &reference(&child);
         } else {
-            // A target such as `kill broker`, which its parent explains.
+            // Add only the usage line of a subcommand such as `kill broker`, which its parent
+            // explains.
             blocks[0] += &usage.lines().next().unwrap().replace("Usage:", "\n      ");
         }
     }

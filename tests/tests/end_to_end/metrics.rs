@@ -42,7 +42,7 @@ impl Scrape {
     }
 }
 
-/// GET: the status and the body.
+/// Sends an HTTP GET, and returns the status and the body.
 fn get(endpoint: &str, path: &str) -> (u16, String) {
     tests::http(endpoint, "GET", path, &[], "")
 }

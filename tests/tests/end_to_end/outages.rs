@@ -20,7 +20,7 @@ const OUTAGE_RECORDS: u64 = 5_000;
 
 /// A version in which a null topic list requests all topics.
 const METADATA_VERSION: i16 = 7;
-/// Much longer than a broker needs to respond.
+/// How long to wait before concluding that a broker does not respond.
 const SILENCE: Duration = Duration::from_secs(1);
 
 /// The servers that metadata changes depend on.

@@ -28,7 +28,7 @@ const TRANSACTIONS_PER_LOSS: usize = 30;
 const WRITES_PER_TRANSACTION: usize = 6;
 /// `delete.retention.ms`. A read that takes longer may miss a tombstone.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(2);
-/// Slow syncs leave rolled segments unsynced for longer.
+/// The injected disk fault: slow syncs, which leave rolled segments unsynced for longer.
 const DISK_FAULT: &str = "slow-sync 10";
 const SETTINGS: [&str; 7] = [
     "log.cleaner.backoff.ms=100",
@@ -103,7 +103,8 @@ impl Workload {
         }
     }
 
-    /// Ends with a committed transaction, whose receipt tells readers that they have everything.
+    /// Ends a round with a committed transaction, whose receipt record tells readers that they have
+    /// everything.
     fn finish_round(&mut self) {
         eventually("a transaction commits", || {
             self.submit(true);

@@ -39,7 +39,7 @@ impl Proxy {
 
     fn cut(&self) {
         for end in self.open.lock().unwrap().take().into_iter().flatten() {
-            // Its peer may have closed it.
+            // Ignore errors: the peer may have closed the connection.
             let _ = end.shutdown(Shutdown::Both);
         }
     }

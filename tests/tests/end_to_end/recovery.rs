@@ -115,8 +115,8 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
     });
 }
 
-/// This happens if volumes are not persistent, for example. Continuing with empty metadata would
-/// delete every log.
+/// An ensemble restarts empty if its volumes are not persistent, for example. Continuing with empty
+/// metadata would delete every log.
 #[test]
 fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {

@@ -26,13 +26,13 @@ const OLD: i32 = 102;
 /// The highest `janus.version` of the previous release.
 const RELEASED_LEVEL: i16 = 3;
 
-/// Each release must read snapshots that the other one wrote.
+/// A setting for frequent metadata snapshots, so that each release reads those of the other.
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=2048";
 const SETTINGS: [&str; 3] = [
     FREQUENT_SNAPSHOTS,
     // A slow machine must not cause an election that looks like a failed transfer.
     "controller.quorum.election.timeout.ms=3000",
-    // Leaves a level to finalize while the releases are mixed.
+    // Start at a lower feature level, to have one to finalize while the releases are mixed.
     "--feature janus.version=2",
 ];
 /// With these settings, a raft quorum takes a snapshot after this many commits, and keeps as many
@@ -115,7 +115,8 @@ impl Operator<'_> {
         self.administer(self.new);
     }
 
-    /// `janus features finalize` asks for the latest level, which the old servers do not support.
+    /// Finalizes the previous release's feature level. `janus features finalize` would ask for the
+    /// latest, which the old servers do not support.
     fn raise_to_released_level(&self) {
         self.cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);

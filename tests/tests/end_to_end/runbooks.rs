@@ -123,7 +123,7 @@ fn create_orders(cluster: &Cluster, configs: &[&str]) {
     cluster.json("topics elect orders");
 }
 
-/// Ten records in `orders`, which broker 1 leads.
+/// Sets up the topic `orders` with ten records and broker 1 as its leader.
 fn begin(cluster: &Cluster) {
     cluster.expect_error(REJECTED);
     create_orders(cluster, &[]);
@@ -261,7 +261,8 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
                 each(cluster, "start", &[newest]);
                 cluster.create_topic("later", 1, &[]);
             } else if server == second {
-                // Its log must be longer than that of `first`.
+                // Commit one more change, so that this controller's raft log is longer than that of
+                // `first`.
                 cluster.json("topics alter orders --config retention.ms=987654321");
             }
             each(cluster, "stop", &[server]);
@@ -286,7 +287,7 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
     });
 }
 
-/// Only controller 101 keeps its disk, and in its copy broker 1 still leads.
+/// Loses the quorum. Only controller 101 keeps its disk, and in its metadata broker 1 still leads.
 fn lose_quorum(cluster: &Cluster) {
     begin(cluster);
     cluster.json("stop controller 101");

@@ -65,7 +65,7 @@ fn assert_ensemble_needs_a_login(cluster: &Cluster) {
     // The first frame opens a session.
     exchange(&[0, 0, 0, 30_000, 0, 0, 16], &[0; 16]);
     for path in ["/", "/zookeeper/quota", "/janus", "/janus/controller"] {
-        // No data, and a version that no znode has.
+        // Send SetData with empty data and a version that no znode has.
         let rest = [path.as_bytes(), &[0; 4], &[1; 4]].concat();
         let response = exchange(&[1, SET_DATA, path.len() as i32], &rest);
         assert_eq!(response[12..16], NO_AUTH.to_be_bytes(), "{path}");
@@ -289,7 +289,7 @@ fn clients_in_one_process_have_their_own_credentials() {
         let mut administrator = connect(&right).unwrap();
         let error = connect(&wrong).unwrap_err().to_string();
         assert!(error.contains("cannot authenticate"), "{error}");
-        // This opens a new connection.
+        // The right credentials must still work on the new connection that this request opens.
         runtime.block_on(administrator.call_broker(1, &MetadataRequest::default())).unwrap();
     });
 }

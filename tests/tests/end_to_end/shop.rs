@@ -28,7 +28,8 @@ fn the_shop_sells_through_kills_and_a_switch_in_each_direction() {
 
 #[test]
 fn a_visitor_cuts_the_network_and_nothing_is_lost() {
-    // The demo's own faults come too late to be mistaken for the effect of the visitor's.
+    // Use a long run, so that the demo's scheduled faults come after those injected through the
+    // page.
     let mut shop = janus("demo --page --seconds 900 --rate 200 -o json").start();
     let line = shop.wait_for("address", |line| line.contains("http://"));
     let url = line.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
@@ -46,7 +47,8 @@ fn a_visitor_cuts_the_network_and_nothing_is_lost() {
     );
     browser.wait_for("it is unfenced", &format!("!{}", says("is unavailable")));
 
-    // The tools ask the first broker first. Isolated, it keeps serving its stale metadata.
+    // Isolate the first bootstrap broker, which the tools ask first and which keeps serving stale
+    // metadata.
     let line = shop.wait_for("brokers", |line| line.contains("Starting the shop on"));
     let first = line.split([' ', ',']).find(|word| word.contains(':')).unwrap();
     let change = |fault: &str| {

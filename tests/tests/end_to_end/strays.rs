@@ -50,7 +50,7 @@ fn metrics(cluster: &Cluster, broker: usize) -> String {
     http(status["brokers"][broker - 1]["metrics"].as_str().unwrap(), "GET", "/metrics", &[], "").1
 }
 
-/// `meanwhile` runs before the broker returns.
+/// Deletes a topic while a broker is down, and runs `meanwhile` before the broker returns.
 fn delete_while_a_broker_is_down(cluster: &Cluster, meanwhile: impl Fn()) {
     let long = "x".repeat(249);
     for topic in ["deleted", "moved", &long] {
@@ -99,8 +99,9 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..100);
         cluster.json("down");
-        // Recreate the strays that an earlier release left after a start with an empty store.
-        // Broker 1 has not seen the right store since, and the others have created empty logs.
+        // Recreate the `-stray` logs that an earlier release left after a start with empty
+        // metadata. Broker 1 has not seen the right metadata since, and the others have created
+        // empty logs.
         for broker in 1..=3 {
             let directory = cluster.log_dir(broker);
             let stray = |topic| directory.join(format!("{topic}-0.{broker:032x}-stray"));

@@ -40,7 +40,7 @@ fn oldest_transaction_seconds(cluster: &Cluster) -> f64 {
     sample.unwrap().parse().unwrap()
 }
 
-/// `fetch_offset` is the last stable offset.
+/// Changes the isolation level within a fetch session. `fetch_offset` is the last stable offset.
 fn a_fetch_session_can_change_its_isolation_level(cluster: &Cluster, fetch_offset: i64) {
     let leader = cluster.bootstrap.split(',').nth(cluster.leader("orders", 0) as usize - 1);
     let broker = &mut TcpStream::connect(leader.unwrap()).unwrap();
@@ -101,7 +101,7 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
         assert!(oldest_transaction_seconds(cluster) > 0.0);
         assert_eq!(consume(cluster, "--isolation read_uncommitted"), "a b interrupted stuck plain");
         a_fetch_session_can_change_its_isolation_level(cluster, 5);
-        // These start past the last stable offset.
+        // Consumers that start past the last stable offset must exit without any records.
         cluster.json("groups reset-offsets ahead --topic orders --to latest --execute");
         for start in ["--offset 6", "--group ahead"] {
             let read =
@@ -137,7 +137,7 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
         assert_eq!(consume(cluster, "--isolation committed"), "a b plain");
         assert_eq!(oldest_transaction_seconds(cluster), 0.0);
 
-        // Only the last marker follows offset 7.
+        // Offset 7 has no lag, because only a transaction marker follows it.
         for (offset, lag) in [(6, 1), (7, 0)] {
             cluster.json(&format!(
                 "groups reset-offsets billing --topic orders --to {offset} --execute"

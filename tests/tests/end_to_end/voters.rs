@@ -59,7 +59,8 @@ fn a_quorum_is_replaced_member_by_member_while_clients_write() {
             cluster.kill("broker 1");
             cluster.wait_for_status("it leads nothing", |it| it["brokers"][0]["leaders"] == 0);
             cluster.create_topic("afterwards", 3, &[]);
-            // A removed controller that was active may have registered again before it was killed.
+            // Remove the old voters again: one that was active may have reregistered before it was
+            // killed.
             for old in 101..=103 {
                 cluster.janus(&format!("quorum remove {old}")).run();
             }

@@ -104,7 +104,7 @@ fn trees_of_kafka() -> [Tree; 2] {
     options.coordinators = 1;
     options.small = true;
     options.settings = SMALL.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    // A test that is killed leaves no servers behind.
+    // Tie the servers to this process, so that a killed test leaves none behind.
     options.launcher = ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).into();
     let runtime = Runtime::new().unwrap();
     let _in_runtime = runtime.enter();

@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 
 use crate::wire;
 
-/// A version that identifies topics by name.
+/// A Produce version that identifies topics by name.
 const PRODUCE_VERSION: i16 = 9;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 

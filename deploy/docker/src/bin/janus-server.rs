@@ -1,6 +1,6 @@
-//! `janus-server [broker|controller|format|COMMAND...]`: the entry point of the image. It reads the variables of
-//! Janus's and of Kafka's images, prepares the volume, and starts the broker, the controller or both.
-//! Any other command is run as it stands, as the entry points of Kafka's images do it.
+//! `janus-server [broker|controller|format|COMMAND...]`: the image's entry point. It reads the
+//! environment variables of the Janus and Kafka images, prepares the volume, and starts the broker,
+//! the controller or both. Any other command runs unchanged, as in Kafka's images.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -18,19 +18,20 @@ use container::quorum::{self, InitialQuorum, OtherOptions};
 use container::{embedded_zookeeper, secrets, supervisor, volume};
 use uuid::Uuid;
 
-/// Where people mount a `server.properties` in Kafka's images, and the empty one of ours.
+/// The paths at which Kafka's images expect a mounted `server.properties`, and Janus's empty
+/// default.
 const FILES: [&str; 4] = [
     "/mnt/shared/config/server.properties",
     "/bitnami/kafka/config/server.properties",
     "/opt/kafka/config/server.properties",
     "/etc/janus/server.properties",
 ];
-/// The variables that name the cluster: ours, and those of the images of Apache and Bitnami.
+/// The environment variables that set the cluster ID in the Janus, Apache and Bitnami images.
 const CLUSTER_IDS: [&str; 4] =
     ["JANUS_CLUSTER_ID", "CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
-/// The cluster that nobody named, as in Apache's image: all containers must come to the same.
+/// The default cluster ID, as in Apache's image. It is fixed so that all containers agree.
 const CLUSTER_ID_DEFAULT: &str = "5L6g3nShT-eMCtK--X86sw";
-/// Where a container alone keeps the secret that its two programs share.
+/// The generated secret file that the broker and controller of a single-container cluster share.
 const SECRET: &str = "/tmp/janus-cluster-secret";
 /// The file that Confluent's image generates from the variables.
 const GENERATED_FILE: &str = "/etc/kafka/kafka.properties";
@@ -75,8 +76,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Starts what the variables ask for. Returns only when two programs have ended, or none could start.
-/// With `format`, it stops after preparing the volume.
+/// Starts the servers that the environment configures. Returns only after a supervised broker and
+/// controller have exited, or if startup fails. With `format`, it only prepares the volume.
 fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     let file = FILES.into_iter().find(|file| Path::new(file).is_file());
     let file = file.context("server.properties not found")?;
@@ -154,7 +155,8 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     }
     for command in &mut commands {
         eprintln!("janus-server: {command:?}");
-        // After the line above, which would print the passwords.
+        // Set the environment only after logging the command, which would otherwise print
+        // passwords.
         for (name, _) in config::environment() {
             command.env_remove(name);
         }
@@ -172,18 +174,19 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     }
 }
 
-/// This container's address in its network. Its host name leads there.
+/// This container's IP address, resolved from its host name.
 fn own_address(host_name: &str) -> Option<String> {
     let mut addresses = (host_name, 0).to_socket_addrs().ok()?.map(|it| it.ip());
     addresses.find(|it| !it.is_loopback()).map(|it| it.to_string())
 }
 
-/// Whether a name or an address is one of this container's own: only those can be listened on.
+/// Whether a host name or address belongs to this container, tested by binding to it.
 fn is_here(host: &str) -> bool {
     TcpListener::bind((host, 0)).is_ok()
 }
 
-/// What both programs are told.
+/// The settings that both the broker and the controller get. Generates the cluster secret if
+/// needed.
 fn shared(settings: &Settings, trust: Trust) -> Result<Vec<(&'static str, String)>> {
     let mut shared = vec![("node.id", settings.node_id().to_string())];
     match trust {

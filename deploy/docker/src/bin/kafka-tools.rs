@@ -1,4 +1,5 @@
-//! One program that answers to the names of Kafka's shell tools (`kafka-topics.sh` and so on are links to it).
+//! A multi-call binary that replaces Kafka's shell tools. `kafka-topics.sh` and the others link to
+//! it.
 
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
@@ -16,7 +17,7 @@ use kafka::messages::ApiVersionsRequest;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// How often a cluster is asked whether it is ready.
+/// The polling interval while waiting for the cluster to be ready.
 const READY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Parser)]
@@ -82,7 +83,7 @@ fn main() -> ExitCode {
         first.clone_from(&tool);
     }
     if tool == "kafka-storage" && arguments.get(1).is_some_and(|it| it == "format") {
-        // Only the entry point knows the layout of the volume.
+        // Delegate to `janus-server`, which alone knows the layout of the volume.
         let error = Command::new("janus-server").args(&arguments[1..]).exec();
         eprintln!("{tool}: cannot start janus-server: {error}");
         return ExitCode::FAILURE;
@@ -113,13 +114,13 @@ fn main() -> ExitCode {
     }
 }
 
-/// Kafka's tools know no other status for a wrong option.
+/// Prints a usage error or the help. Usage errors exit with status 1, as in Kafka's tools.
 fn usage(error: &clap::Error) -> ExitCode {
     let _ = error.print();
     if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Runs one command of `janus`. What takes no translation takes the place of this process.
+/// Runs one `janus` command, with `exec` if its output needs no translation.
 fn run(step: Step) -> Result<()> {
     if let Some((list, topic)) = &step.only_with
         && !document(list)?.as_array().into_iter().flatten().any(|it| it["name"] == **topic)
@@ -140,7 +141,7 @@ fn run(step: Step) -> Result<()> {
     std::io::stdout().write_all(said.as_bytes()).context("cannot write to stdout")
 }
 
-/// What `janus` says as JSON. Where it fails it has said why, and this program ends.
+/// Runs `janus` and parses its JSON output. Exits if it fails, as it has already printed the error.
 fn document(arguments: &[String]) -> Result<Value> {
     let mut janus = Command::new("janus");
     let output =
@@ -151,7 +152,7 @@ fn document(arguments: &[String]) -> Result<Value> {
     serde_json::from_slice(&output.stdout).context("cannot parse the output of janus")
 }
 
-/// Passes on what comes until nothing has come for so long; then the consumer leaves in order.
+/// Forwards the consumer's output until none arrives for `idle`, then stops it gracefully.
 fn until_idle(mut janus: Command, idle: Duration) -> Result<()> {
     let mut janus = janus.stdout(Stdio::piped()).spawn().context("cannot start janus")?;
     let mut records = janus.stdout.take().context("cannot read the output of janus")?;
@@ -194,7 +195,7 @@ async fn ask(Query { direct, command_config }: Query) -> Result<()> {
         Direct::KafkaBrokerApiVersions { bootstrap_server } => {
             let mut client = connect(&bootstrap_server).await?;
             let metadata = client.metadata(Some(&[])).await?;
-            // Brokers answer nobody without a name.
+            // Brokers reject an ApiVersions request without a client software name.
             let request = ApiVersionsRequest {
                 client_software_name: "kafka-tools".into(),
                 client_software_version: env!("CARGO_PKG_VERSION").into(),

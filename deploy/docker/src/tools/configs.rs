@@ -1,4 +1,4 @@
-//! `kafka-configs.sh`
+//! Translates `kafka-configs.sh` to `janus` commands.
 
 use clap::{ArgGroup, Parser};
 
@@ -78,7 +78,7 @@ impl Configs {
     }
 }
 
-/// Cuts at commas that stand outside brackets.
+/// Splits `text` at commas outside square brackets.
 fn pairs(text: &str) -> Vec<&str> {
     let mut open = false;
     let outside = |character| {

@@ -1,4 +1,4 @@
-//! `kafka-console-producer.sh` and `kafka-console-consumer.sh`
+//! Translates `kafka-console-producer.sh` and `kafka-console-consumer.sh` to `janus` commands.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use clap::Parser;
 
 use super::{Answer, Cluster, Step};
 
-/// Between a key and a value, where nobody says otherwise.
+/// The default separator between a key and a value.
 const SEPARATOR: &str = "\t";
 
 #[derive(Debug, Parser)]
@@ -144,7 +144,7 @@ fn find<'a>(properties: &'a [String], key: &str) -> Option<&'a str> {
     pairs.filter(|(name, _)| *name == key).map(|(_, value)| value).next_back()
 }
 
-/// What would have an effect in Kafka's tool and has none here is refused, not forgotten.
+/// Rejects properties outside `keys`, instead of silently ignoring what Kafka's tool would apply.
 fn known(properties: &[String], keys: &[&str]) -> Result<(), String> {
     let name = |property: &String| property.split('=').next().unwrap_or_default().to_owned();
     match properties.iter().map(name).find(|name| !keys.contains(&name.as_str())) {

@@ -1,11 +1,11 @@
-//! `kafka-consumer-groups.sh`
+//! Translates `kafka-consumer-groups.sh` to `janus` commands.
 
 use clap::{ArgGroup, Parser};
 use serde_json::Value;
 
 use super::{Answer, Cluster, Step, list, names, text};
 
-/// The columns of a description, as wide as Kafka makes them where names are short.
+/// The columns of `--describe`, with the minimum widths of Kafka's tool.
 const COLUMNS: [(&str, usize); 9] = [
     ("GROUP", 15),
     ("TOPIC", 15),
@@ -99,7 +99,7 @@ impl Groups {
         let to = format!("--to={place}");
         let mut arguments = vec!["groups", "reset-offsets", group, "--topic", topic, &to];
         arguments.extend(partition.into_iter().flat_map(|partition| ["--partition", partition]));
-        // As with Kafka's tool, nothing happens by accident.
+        // As in Kafka's tool, a reset is a dry run unless `--execute` is given.
         arguments.extend(self.execute.then_some("--execute"));
         Ok(vec![cluster.step(&arguments, Answer::AsItIs)])
     }

@@ -1,5 +1,5 @@
-//! Kafka's shell tools, as far as health checks and jobs that prepare a cluster use them: options become
-//! commands of `janus`, and its documents become the lines that scripts look for.
+//! The subset of Kafka's shell tools that health checks and setup jobs use. Options are translated
+//! to `janus` commands, and their JSON output to the text that scripts expect.
 
 mod configs;
 mod console;
@@ -11,29 +11,30 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use serde_json::Value;
 
-/// One command of `janus`.
+/// One `janus` invocation that a Kafka tool translates to.
 #[derive(Debug)]
 pub struct Step {
     pub arguments: Vec<String>,
     pub answer: Answer,
-    /// Leaves the command out when the list that these arguments ask for does not name this topic.
+    /// The arguments of a topic list command, and a topic. The step is skipped if the list lacks
+    /// it.
     pub only_with: Option<(Vec<String>, String)>,
 }
 
-/// What becomes of what `janus` prints.
+/// How the output of `janus` becomes the Kafka tool's output.
 #[derive(Debug)]
 pub enum Answer {
-    /// It is what the tool prints.
+    /// Print the output unchanged.
     AsItIs,
-    /// The tool says nothing.
+    /// Discard the output.
     Silent,
-    /// A document, told in the tool's words.
+    /// Convert the JSON output to the Kafka tool's text format.
     Words(Words),
-    /// The same as it is, until nothing has come for so long.
+    /// Print the output unchanged, and stop once none has arrived for this long.
     UntilIdle(Duration),
 }
 
-/// Kafka's words for a document.
+/// Formats the JSON output of `janus` as the Kafka tool would print it.
 pub struct Words(Box<dyn Fn(&Value) -> String>);
 
 /// Connection options.
@@ -57,8 +58,8 @@ pub const TRANSLATED: [&str; 6] = [
     "kafka-storage",
 ];
 
-/// The commands that stand for a call of `tool`; `None` for a tool that is not translated. The first of the
-/// arguments is the name that errors give the tool.
+/// Translates a call of `tool` to `janus` commands, or returns `None` if it has no translation. The
+/// first argument is the tool's name in error messages.
 pub fn steps(tool: &str, arguments: &[String]) -> Option<Result<Vec<Step>, clap::Error>> {
     fn parse<T: Parser>(
         arguments: &[String],
@@ -88,7 +89,7 @@ enum RandomUuid {
 }
 
 impl Cluster {
-    /// A command whose output nobody translates.
+    /// Builds a `janus` command for this cluster, whose output is handled as `answer` specifies.
     fn step(&self, arguments: &[&str], answer: Answer) -> Step {
         let common = ["--bootstrap", &self.bootstrap_server];
         let credentials = self.command_config.iter().flat_map(|file| ["--command-config", file]);
@@ -96,7 +97,7 @@ impl Cluster {
         Step { arguments: all.map(str::to_owned).collect(), answer, only_with: None }
     }
 
-    /// A command whose document is told in the tool's words.
+    /// Builds a `janus` command whose JSON output `words` converts to the Kafka tool's format.
     fn told(&self, arguments: &[&str], words: impl Fn(&Value) -> String + 'static) -> Step {
         let arguments: Vec<&str> = ["--output", "json"].iter().chain(arguments).copied().collect();
         self.step(&arguments, Answer::Words(Words(Box::new(words))))
@@ -115,12 +116,12 @@ impl std::fmt::Debug for Words {
     }
 }
 
-/// The elements of a document that is a list, or of such a field.
+/// The elements of a JSON array.
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-/// A field as Kafka prints it: `or` where it is null.
+/// Formats a JSON value as Kafka prints it, or returns `or` if it is null.
 fn text(value: &Value, or: &str) -> String {
     match value {
         Value::Null => or.to_owned(),
@@ -134,7 +135,7 @@ fn text_of(value: &Value) -> String {
     text(value, "")
 }
 
-/// One line for each element that has this field.
+/// Lists the value of `field` in each element of a JSON array, one per line.
 fn names(document: &Value, field: &str) -> String {
     list(document).map(|it| text_of(&it[field]) + "\n").collect()
 }
@@ -143,7 +144,8 @@ fn names(document: &Value, field: &str) -> String {
 mod tests {
     use super::*;
 
-    /// What is run for a command line, and the words that the last of it gives for a document.
+    /// Returns the `janus` commands for a tool's command line, and how the last one formats
+    /// `document`.
     pub(super) fn translate(line: &str, document: Value) -> (Vec<String>, String) {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let steps = steps(&words[0], &words).unwrap().unwrap_or_else(|error| panic!("{error}"));

@@ -1,4 +1,4 @@
-//! `kafka-topics.sh`
+//! Translates `kafka-topics.sh` to `janus` commands.
 
 use clap::{ArgGroup, Parser};
 use serde_json::Value;

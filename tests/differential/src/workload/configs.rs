@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use super::Workload;
 use crate::session::Step;
 
-/// Valid and invalid values. None of them makes a broker remove records in the background.
+/// Topic configs with valid and invalid values. None makes a broker remove records in the
+/// background.
 const CONFIGS: [(&str, &[&str]); 9] = [
     ("cleanup.policy", &["compact", "delete", "compact,delete", "", "never"]),
     ("compression.type", &["gzip", "zstd", "uncompressed", "producer", "GZIP"]),
@@ -37,7 +38,8 @@ impl Workload<'_> {
             w.resource("Configs", configs.into())
         });
         if !incremental {
-            // Kafka never responds to an AlterConfigs request with a duplicate resource.
+            // Send one resource only: Kafka never responds to AlterConfigs with a duplicate
+            // resource.
             resources.truncate(1);
         }
         let body = json!({"Resources": resources, "ValidateOnly": self.chance(20)});
@@ -58,7 +60,8 @@ impl Workload<'_> {
     /// A topic, or sometimes a broker or an unknown type with a topic's name.
     fn resource(&mut self, field: &str, value: Value) -> Value {
         let name = self.topic();
-        // An empty broker name is the cluster default, which would outlast the episode.
+        // Never use an empty broker name: it sets the cluster default, which would affect later
+        // seeds.
         let kind = if name.is_empty() { 2 } else { self.mostly(2, &[0, 4]) };
         json!({"ResourceType": kind, "ResourceName": name, field: value})
     }

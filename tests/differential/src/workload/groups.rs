@@ -50,7 +50,8 @@ impl Workload<'_> {
         let is_mixed = self.group.members[1 - slot].as_ref().is_some_and(|it| !it.classic);
         match (member.map(|it| it.classic), self.below(20)) {
             (_, 0..5) => self.inspect_groups(),
-            // In a consumer group, only Janus would detect the change in this request.
+            // Skip this classic heartbeat: in a KIP-848 group, only Janus would detect the topic
+            // change in it.
             (Some(true), 5..8) if is_mixed && self.group.has_stale_topics => Ok(()),
             (_, 5) | (Some(true), 6..8) => {
                 let body = self.member_fields(slot);
@@ -64,7 +65,8 @@ impl Workload<'_> {
         }
     }
 
-    /// Creates the group by a commit. One that Kafka creates for a join is visible late, and even if the join fails.
+    /// Creates the group with an offset commit. A group that Kafka creates for a join appears late,
+    /// and even if the join fails.
     pub(super) fn create_group(&mut self) -> Result<()> {
         let topic = json!({"Name": self.name("a"), "Partitions": [{"PartitionIndex": 1}]});
         self.call_in(
@@ -75,7 +77,8 @@ impl Workload<'_> {
         .map(drop)
     }
 
-    /// Starts over after a conversion to the classic protocol, for which Janus chooses another generation.
+    /// Starts over after a conversion to the classic protocol, for which Janus chooses another
+    /// generation.
     fn recreate_group(&mut self) -> Result<()> {
         let group = self.name("group");
         self.call_in("ListGroups", 5..=5, json!({}))?;
@@ -146,7 +149,8 @@ impl Workload<'_> {
             3 => body["ProtocolType"] = json!(""),
             4 if other_is_classic => body["ProtocolType"] = json!("connect"),
             5 if other_is_classic => body["Protocols"][0]["Name"] = json!("sticky"),
-            // A consumer group would accept this id as a third member.
+            // Send an unknown member id only to classic groups: a KIP-848 group would add a third
+            // member.
             6 | 7 if self.group.classic_percent == 100 => body["MemberId"] = json!(CHOSEN_MEMBER),
             // A static member restarts.
             8..20 if body["GroupInstanceId"].is_string() => body["MemberId"] = json!(""),
@@ -184,7 +188,8 @@ impl Workload<'_> {
 
     fn sync(&mut self, slot: usize) -> Result<()> {
         let described = self.call("DescribeGroups", json!({"Groups": [self.name("group")]}))?;
-        // A follower would wait for the leader.
+        // During a rebalance, sync as the group leader: any other member would block waiting for
+        // it.
         let completing = described["Groups"][0]["GroupState"] == "CompletingRebalance";
         let mut body = self.member_fields(if completing { self.group.leader } else { slot });
         let mut assignments = Vec::new();

@@ -25,9 +25,9 @@ use crate::session::{Episode, Request, Session, Step};
 const OPERATIONS: usize = 100;
 const ODD_PERCENT: u32 = 5;
 const TIMEOUT_MS: i64 = 30_000;
-/// For sessions, rebalances and transactions, none of which may expire during an episode.
+/// The session, rebalance and transaction timeout, long enough that none expires during a test.
 const NEVER_MS: i64 = 900_000;
-/// September 2020.
+/// The base of the workload's record timestamps, in September 2020.
 const PAST_MS: i64 = 1_600_000_000_000;
 
 struct Workload<'a> {
@@ -37,7 +37,7 @@ struct Workload<'a> {
     topic_ids: BTreeMap<String, Value>,
     end_offsets: BTreeMap<(String, i64), i64>,
     has_deleted_records: bool,
-    /// Id, next epoch and request version.
+    /// The open fetch session's id, next epoch and request version.
     fetch_session: Option<(Value, i64, i16)>,
     producers: [producers::Producer; 3],
     group: groups::Group,

@@ -11,7 +11,7 @@ use crate::codec::{items, number};
 use crate::normalize::UNKNOWN_ID;
 use crate::session::Step;
 
-/// The year 2128.
+/// A record timestamp far in the future, in the year 2128.
 const FUTURE_MS: i64 = 5_000_000_000_000;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -100,7 +100,8 @@ impl Workload<'_> {
         }
         body["TransactionTimeoutMs"] = json!(self.mostly(NEVER_MS, &[0, -1, NEVER_MS + 1]));
         if kind != Kind::Idempotent && body["ProducerId"] != -1 {
-            // With a stale epoch, only Kafka would abort the open transaction.
+            // Use the current epoch during a transaction: with a stale one, only Kafka would abort
+            // it.
             let ids = json!({"TransactionalIds": [body["TransactionalId"]]});
             let described = &self.call("DescribeTransactions", ids)?["TransactionStates"][0];
             if described["TransactionState"] == "Ongoing" {
@@ -127,7 +128,7 @@ impl Workload<'_> {
         }
         let mut codec = self.pick(&[0, 0, 0, 0, 0, 1, 2, 3, 4]);
         if self.chance(3) {
-            // Above the smallest `max.message.bytes` of the workload.
+            // Make the batch exceed the workload's smallest `max.message.bytes`.
             (records[0][2], codec) = (json!("x".repeat(1000)), 0);
         }
         json!({
@@ -147,7 +148,8 @@ impl Workload<'_> {
             let fields = self.producer_fields(kind);
             let producer = &self.producers[kind as usize];
             owner = (fields["ProducerId"] == producer.id).then_some(kind);
-            // Only Kafka lets a producer start in a new log with a sequence other than 0.
+            // Vary the sequence only after the first batch: Kafka, unlike Janus, lets a producer
+            // start a new log at a nonzero sequence.
             if let Some(&next) = owner.and(producer.sequences.get(&target.key())) {
                 sequence = self.mostly(next, &[0, next - 1, next + 1]);
             }
@@ -164,7 +166,7 @@ impl Workload<'_> {
             Some(Kind::Kip890) => 12..=13,
             _ => 3..=13,
         };
-        // The second attempt is a client's retry.
+        // Sometimes send the request twice, as a client's retry would.
         for _ in 0..self.mostly(1, &[2]) {
             let response = self.call_in("Produce", versions.clone(), body.clone())?;
             let partition = &response["Responses"][0]["PartitionResponses"][0];

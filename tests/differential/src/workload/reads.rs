@@ -38,7 +38,8 @@ impl Workload<'_> {
             Some(session) if self.chance(40) => session,
             _ => (json!(0), self.pick(&[-1, -1, 0]), 4 + self.below(15) as i16),
         };
-        // Janus neither opens a session without partitions nor closes one that loses its last.
+        // Avoid empty fetch sessions: Janus neither opens one nor closes one that loses its last
+        // partition.
         let epoch =
             if topics.is_empty() && epoch == 0 { -1 } else { self.mostly(epoch, &[-1, 77]) };
         let mut body = json!({
@@ -64,7 +65,8 @@ impl Workload<'_> {
     fn list_offsets(&mut self) -> Result<()> {
         let topics = self.several(|w| {
             let (target, time) = (w.target(), PAST_MS + w.below(110));
-            // Kafka would find the largest timestamp among deleted records too.
+            // Avoid MAX_TIMESTAMP (-3) after DeleteRecords: Kafka would search the deleted records
+            // too.
             let largest = if w.has_deleted_records { -2 } else { -3 };
             let time = w.pick(&[-1, -1, -2, largest, time, time]);
             let partition = json!({
@@ -73,7 +75,8 @@ impl Workload<'_> {
             });
             json!({"Name": target.name, "Partitions": [partition]})
         });
-        // Kafka finds nothing if the largest timestamp is beyond the last stable offset.
+        // Avoid `read_committed` with MAX_TIMESTAMP: Kafka finds nothing if that record is beyond
+        // the last stable offset.
         let wants_largest = topics.iter().any(|it| it["Partitions"][0]["Timestamp"] == -3);
         let read_committed = self.below(2) == 1 && !wants_largest;
         let body = json!({

@@ -49,7 +49,8 @@ impl Workload<'_> {
         self.pick(&[&[1][..], &[1], &[1], &[], &[1, 1], &[7], &[-1]])
     }
 
-    /// `d.e` and `d_e` collide in metric names.
+    /// A topic name to create or delete, sometimes invalid. `d.e` and `d_e` collide in metric
+    /// names.
     fn expendable_topic(&mut self) -> String {
         let suffix = self.pick(&["b", "c", "c", "d.e", "d_e"]);
         let invalid =
@@ -73,7 +74,7 @@ impl Workload<'_> {
             }
             topic
         });
-        // Kafka overlooks a collision within one request.
+        // Keep colliding topic names out of one request, where Kafka overlooks the collision.
         if topics.iter().any(|it| it["Name"] == self.name("d.e")) {
             topics.retain(|it| it["Name"] != self.name("d_e"));
         }
@@ -130,7 +131,7 @@ impl Workload<'_> {
         let target = self.target();
         let cursor = json!({"TopicName": target.name, "PartitionIndex": target.index});
         let mut topics = self.several(|w| json!({"Name": w.topic()}));
-        // Kafka fails all topics for an empty name.
+        // Send only one topic if a name is empty, because Kafka would fail all of them.
         if topics.iter().any(|it| it["Name"] == "") {
             topics.truncate(1);
         }

@@ -21,7 +21,7 @@ use super::{Client, PAUSE};
 use crate::history::{Partition, Setting};
 use crate::judge::now;
 
-/// Resource type of topics.
+/// The config resource type of topics in the Kafka protocol.
 const TOPIC: i8 = 2;
 const SET: i8 = 0;
 
@@ -79,7 +79,8 @@ impl Client {
             it.evidence.borrow_mut().asks_to_delete(name, before);
             let answer = it.wire.ask_any(&request, 6).await;
             match &answer {
-                // Use the ids in the response, because the topic may have been recreated since the lookup.
+                // Use the ids in the response, because the topic may have been recreated since the
+                // lookup.
                 Ok(answer) => {
                     let deleted = answer.responses.iter().map(|topic| topic.topic_id);
                     it.evidence.borrow_mut().deleted.extend(deleted);

@@ -12,7 +12,7 @@ use crate::history::Operation;
 use crate::judge::now;
 use crate::kernel::{SECOND, Time};
 
-/// A rolling upgrade is normally finalized this long after the start of a history.
+/// How long after the start of a run clients wait for a rolling upgrade to be finalized.
 const UPGRADE_TIMEOUT: Time = 7 * SECOND;
 
 impl Client {
@@ -23,7 +23,8 @@ impl Client {
         })
     }
 
-    /// Waits for a pending upgrade, then raises `feature` to `level`. Returns false if `janus.version` is too low.
+    /// Waits for a pending upgrade, then raises `feature` to `level`. Returns false if
+    /// `janus.version` is too low.
     pub(super) async fn enable(&mut self, feature: &str, level: Level) -> bool {
         let finalizes = self.history.operations().any(|it| *it == Operation::Finalize);
         while self.level(JANUS_VERSION) < TRANSACTIONS
@@ -57,7 +58,8 @@ impl Client {
         false
     }
 
-    /// Called after a feature-gated request succeeded. Reports a violation if its level cannot have been finalized.
+    /// Reports a violation if `api` succeeded although its feature level cannot have been
+    /// finalized.
     pub(super) fn check_gate(&self, api: &str) {
         let may_be_finalized = self.history.operations().any(|it| *it == Operation::Finalize);
         if self.history.level.is_some_and(|it| it < TRANSACTIONS) && !may_be_finalized {

@@ -10,8 +10,8 @@ use crate::history::Partition;
 use crate::judge::now;
 use crate::kernel::{MILLISECOND, Time};
 
-/// How long a replaced coordinator may keep responding: until its followers' last fetch is a second old, plus their
-/// failover time.
+/// How long a deposed group coordinator may keep responding: one second after its followers' last
+/// fetch, plus their failover time.
 const REPLACED_MAX: Time = 1_500 * MILLISECOND;
 
 impl Client {
@@ -92,7 +92,8 @@ impl Client {
         }
     }
 
-    /// Whether a network partition keeps metadata from a broker that may still act as a coordinator.
+    /// Whether a network partition keeps metadata from a broker that may still act as a
+    /// coordinator.
     fn may_miss_deletions(&self, broker: i32) -> bool {
         let image = self.metadata.image();
         let Some(topic) = image.topics.get("__consumer_offsets") else { return false };
@@ -104,7 +105,8 @@ impl Client {
             })
     }
 
-    /// Returns the response. After an error the coordinator is looked up again, because it may have moved.
+    /// Returns the response. After an error the coordinator is looked up again, because it may have
+    /// moved.
     fn heed_coordinator<T>(
         &mut self,
         group: &str,

@@ -16,7 +16,7 @@ use crate::kernel::{MILLISECOND, Time};
 
 /// The minimum session timeout that brokers allow.
 const SESSION_MS: u64 = 6_000;
-/// Longer than the rebalance timeout, as in real clients.
+/// The JoinGroup request timeout. As in real clients, it exceeds the rebalance timeout.
 const JOIN_TIMEOUT: Duration = Duration::from_millis(SESSION_MS + 1_000);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
@@ -29,7 +29,7 @@ struct Membership {
 }
 
 impl Client {
-    /// Joins, stays for a while, and leaves.
+    /// Joins `group`, sends heartbeats for `stay_ms`, and leaves.
     pub(super) async fn join(&mut self, group: &str, stay_ms: u64) {
         let until = now() + stay_ms * MILLISECOND;
         let since = now();
@@ -40,7 +40,8 @@ impl Client {
             let outcome = match joined {
                 true => self.beat(group, &membership).await,
                 false => {
-                    // A join that the client abandons leaves a member behind, which delays the next rebalance.
+                    // Use a longer timeout: an abandoned JoinGroup leaves a member behind, which
+                    // delays the next rebalance.
                     let timeout = self.wire.timeout.replace(JOIN_TIMEOUT);
                     let entered = self.enter(group, &mut membership).await;
                     self.wire.timeout = timeout;
@@ -90,15 +91,17 @@ impl Client {
                 member_id: membership.id,
                 ..Default::default()
             };
-            // If this request is lost, the group waits until the session expires.
+            // Ignore a failed LeaveGroup: the member is then removed when its session expires.
             self.wire.ask(coordinator, &request, 2).await.ok();
         }
         self.tell(format!("has left group {group}"));
     }
 
-    /// A member may be evicted only after a full session timeout without a heartbeat.
+    /// Reports a violation if the member was evicted within a session timeout of its last
+    /// heartbeat.
     fn check_eviction(&self, group: &str, membership: &Membership) {
-        // The coordinator may have loaded an outdated or newly created offsets topic.
+        // Skip the check after data loss: the coordinator may have loaded a stale or new offsets
+        // topic.
         if self.evidence.borrow().is_repairing_loss() {
             return;
         }

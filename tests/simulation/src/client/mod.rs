@@ -1,7 +1,7 @@
 //! A simulated client, which runs its steps in order and records the results for the checkers.
 //!
-//! Like a real client, it retries failed requests unless the topic was deleted. A request that still fails long after
-//! the last fault is a liveness violation.
+//! Like a real client, it retries failed requests unless the topic was deleted. A request that
+//! still fails long after the last fault is a liveness violation.
 
 mod administration;
 mod features;
@@ -53,9 +53,10 @@ pub struct Client {
     wire: Wire,
     /// The next offset to fetch, by topic id and partition.
     positions: BTreeMap<(Uuid, i32), i64>,
-    /// The `Exposure::generation` of each position. The position is reset when the generation changes.
+    /// The partition's `Exposure::generation` when each fetch position was set. It changes after
+    /// permitted data loss, which resets the position.
     generations: BTreeMap<(Uuid, i32), u32>,
-    /// The start time of the history.
+    /// The simulated time at which the scenario started.
     began: Time,
 }
 
@@ -142,8 +143,8 @@ impl Client {
         self.evidence.borrow_mut().tell(who, what);
     }
 
-    /// Retries until success. Returns `None` if the topic does not exist, the error is not retriable, or the request
-    /// still fails long after the last fault.
+    /// Retries until success. Returns `None` if the topic does not exist, the error is not
+    /// retriable, or the request still fails long after the last fault.
     async fn insist<T>(
         &mut self,
         wish: &str,
@@ -178,7 +179,8 @@ impl Client {
         }
     }
 
-    /// Whether the retry deadline has passed. Reports a violation unless the topic is beyond the failure model.
+    /// Whether the retry deadline has passed. If so, reports a liveness violation, unless the topic
+    /// has lost more data than the failure model allows.
     fn gives_up(&self, since: Time, wish: &str, of: &str, failure: &Failure) -> bool {
         let mut evidence = self.evidence.borrow_mut();
         let overdue = evidence.is_overdue(since);

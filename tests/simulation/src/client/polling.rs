@@ -21,7 +21,8 @@ const LATEST: i64 = -1;
 const MAX_WAIT_MS: u64 = 1_000;
 /// In a healthy cluster, an acknowledged record reaches a waiting consumer within this time.
 const WAKE_UP_TIMEOUT: Duration = Duration::from_millis(200);
-/// A broker's lease expires within this time, and so do the requests that a fault has left unanswered.
+/// How long a fault may affect fetches after it ends: until broker leases and unanswered requests
+/// have expired.
 const STALENESS_MAX: Time = 6 * SECOND;
 /// A follower learns that it has left the ISR, or loses its lease, within this time.
 const LEASE_MAX: Time = 4 * SECOND;
@@ -38,7 +39,7 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    /// For `read_committed` fetches that do not wait.
+    /// Creates a cursor for `read_committed` fetches that return without waiting.
     pub(super) fn new(log: LogId, broker: i32) -> Self {
         Self {
             log,
@@ -56,7 +57,8 @@ impl Client {
     pub(super) async fn poll(&mut self, consumer: &Consumer) {
         let Consumer { from, stay_ms, read_committed, rack } = consumer;
         if *read_committed {
-            // Starts together with the producers. The isolation level is valid at any feature level.
+            // Wait for a pending upgrade only to start together with the producers:
+            // `read_committed` itself works at any feature level.
             self.enable(JANUS_VERSION, 0).await;
         }
         let until = now() + stay_ms * MILLISECOND;
@@ -86,7 +88,7 @@ impl Client {
         }
     }
 
-    /// Starts at the leader and follows redirects.
+    /// Polls the partition, starting at the leader and following preferred read replica redirects.
     async fn poll_until(
         &mut self,
         from: &Partition,
@@ -125,7 +127,8 @@ impl Client {
         Ok(())
     }
 
-    /// Fetches once, records the response for the checker and advances the cursor. Returns record numbers by offset.
+    /// Fetches once, records the response for the checker and advances the cursor. Returns record
+    /// numbers by offset.
     pub(super) async fn fetch_at(
         &mut self,
         from: &Partition,
@@ -182,7 +185,8 @@ impl Client {
         Ok(records)
     }
 
-    /// Sends the request, and checks that it does not keep waiting once a record has been acknowledged.
+    /// Sends the request, and checks that it does not keep waiting once a record has been
+    /// acknowledged.
     async fn long_poll(
         &mut self,
         from: &Partition,
@@ -250,7 +254,7 @@ impl Client {
         let response = self.wire.ask(leader, &request, 6).await?;
         let listed = first(response.topics.into_iter().flat_map(|it| it.partitions))?;
         accept(listed.error_code)?;
-        // The request names the topic, so the response may be about another topic with that name.
+        // Skip topics that may be recreated: ListOffsets identifies the topic by name, not by id.
         if !self.history.deletes(&of.topic) && !self.may_lack_records(topic) {
             let mut evidence = self.evidence.borrow_mut();
             evidence.log(topic, of);
@@ -274,7 +278,7 @@ fn visible_records(
     let bytes = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
     let mut upcoming = data.aborted_transactions.clone().unwrap_or_default();
     let (mut aborted, mut records, mut next) = (BTreeSet::new(), BTreeMap::new(), from);
-    // The last batch may be incomplete.
+    // Stop at the first parse error: a fetch response may end with a partial batch.
     for (range, header) in batches(&bytes).map_while(Result::ok) {
         let batch = bytes.slice(range);
         header.check_crc(&batch)?;

@@ -16,7 +16,7 @@ use crate::judge::{LAST_READER, Record};
 const LATEST: i64 = -1;
 /// The maximum decompressed size of a batch.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
-/// Smaller than some batches, to test that a broker still returns the first one.
+/// The fetch size limit. Some batches exceed it, to test that a broker still returns the first one.
 const FETCH_BYTES: i32 = 1 << 20;
 
 /// The result of one fetch.
@@ -61,7 +61,8 @@ impl Client {
         self.read(from).await;
     }
 
-    /// Fetches once. Returns the number of records, and whether the client has reached the end offset.
+    /// Fetches once. Returns the number of records, and whether the client has reached the end
+    /// offset.
     async fn read_on(&mut self, from: &Partition) -> Result<(usize, bool), Failure> {
         let (topic, leader) = self.wire.leader(from).await?;
         let place = (topic, from.index);
@@ -92,7 +93,8 @@ impl Client {
                 let mut evidence = self.evidence.borrow_mut();
                 evidence.read(self.number, (topic, from), &[], true);
                 if self.number == LAST_READER {
-                    // Retention advanced the log start offset during the final read. Drop the records below it.
+                    // Retention advanced the log start offset during the final read. Drop the
+                    // records below it.
                     let found = &mut evidence.log(topic, from).found;
                     *found = found.split_off(&first);
                 }
@@ -115,7 +117,8 @@ impl Client {
         }
         let mut end = fetched.end;
         if fetched.next >= end && self.number == LAST_READER {
-            // A new leader's high watermark may be stale. ListOffsets fails until it has caught up.
+            // Get the end offset from ListOffsets, which fails while a new leader's high watermark
+            // is stale.
             end = self.latest(from).await?;
         }
         Ok((count, fetched.next >= end))
@@ -160,7 +163,7 @@ impl Client {
         }
         accept(data.error_code)?;
         let set: Bytes = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
-        // The last batch may be incomplete.
+        // Stop at the first parse error: a fetch response may end with a partial batch.
         for (range, header) in batches(&set).map_while(Result::ok) {
             let damaged =
                 |error| Failure::Silence(format!("{from} at {}: {error}", header.base_offset));
@@ -168,7 +171,8 @@ impl Client {
             for record in RecordIter::new(&set.slice(range), BATCH_BYTES_MAX).map_err(damaged)? {
                 let record = record.map_err(damaged)?;
                 if record.offset >= position && !header.is_control() {
-                    // No client sends this number: the checker reports such a record as a phantom.
+                    // An undecodable record gets a number that no client sends, so the checker
+                    // reports a phantom.
                     let read = decode(&record);
                     let phantom = Record { number: u64::MAX, key: None, tombstone: false };
                     fetched.records.push((record.offset, read.unwrap_or(phantom)));
@@ -189,7 +193,8 @@ impl Client {
             if Some(end) < least && it.may_lack_records(id) {
                 return Err(Failure::Refused(ErrorCode::OffsetNotAvailable));
             }
-            // ListOffsets identifies the topic by name, so ignore the response if the topic was recreated meanwhile.
+            // ListOffsets identifies the topic by name, so ignore the response if the topic was
+            // recreated meanwhile.
             if let (Some(topic), Some(least)) = (before, least)
                 && it.topic_id(&of.topic) == before
             {

@@ -26,10 +26,11 @@ use crate::judge::{deficits, now};
 /// The pause before each round of checks and repairs.
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How many rounds the operator waits for a store that looks intact.
+/// How many repair rounds the operator waits before replacing a metadata store that looks intact.
 const ROUNDS_BEFORE_REPLACING: u32 = 3;
 
-/// What the operator knows about an incident. If nothing was lost, the cluster must recover without a command.
+/// What the operator knows about an incident. If nothing was lost, the cluster must recover without
+/// a command.
 #[derive(Clone, Default)]
 pub struct Runbook {
     pub metadata_lost: bool,
@@ -37,16 +38,17 @@ pub struct Runbook {
     pub directory_was_missing: bool,
     /// A partition has lost more than the failure model allows.
     pub records_lost: bool,
-    /// Runs `janus mode recover` once and does not verify the result.
+    /// Whether to run only `janus mode recover`, once and without verifying the result.
     pub recover_only: bool,
-    /// For `janus mode recover --from`.
+    /// The metadata export to pass to `janus mode recover --from`.
     pub export: Option<(Position, ClusterImage)>,
 }
 
-/// An error that is only logged.
+/// Why a runbook step failed. It is logged, and is not a violation.
 type Problem = Box<dyn std::error::Error>;
 
-/// Accepts the loss of a disk, but not the loss of a broker that is merely down.
+/// Answers the prompt of `janus mode recover`. It accepts data loss from a lost disk, but not from
+/// a broker that is merely down.
 struct Confirmation {
     accepts_loss: bool,
 }
@@ -58,7 +60,7 @@ impl recovery::Operator for Confirmation {
 }
 
 impl Client {
-    /// Returns when the cluster is healthy.
+    /// Repeats the runbook's checks and repairs until the cluster is healthy.
     pub async fn follow(&mut self, runbook: Runbook, controllers: Vec<(i32, String)>) {
         let cluster = recovery::Cluster {
             cluster_id: CLUSTER_ID.into(),
@@ -95,7 +97,8 @@ impl Client {
         }
     }
 
-    /// `janus mode recover --use controller-ID`, for a backup that a cluster at level 1 has accepted.
+    /// Runs `janus mode recover --use controller-ID`, to replace a restored metadata store that a
+    /// cluster at feature level 1 has accepted as current.
     async fn replace_accepted_store(&self, cluster: &recovery::Cluster) -> Result<(), Problem> {
         let mut confirmation = Confirmation { accepts_loss: false };
         match recovery::recover(cluster, &Options::default(), &mut confirmation).await {
@@ -144,8 +147,8 @@ impl Client {
         Ok(self.verify_replicas()?)
     }
 
-    /// Whether no offline replica has committed records. A broker that learns of a partition while a log directory is
-    /// missing cannot tell whether that directory holds the replica.
+    /// Whether no offline replica has committed records. A broker that learns of a partition while
+    /// a log directory is missing cannot tell whether that directory holds the replica.
     fn are_offline_replicas_unused(&self, reports: &BTreeMap<i32, Report>) -> bool {
         let logs = &self.evidence.borrow().logs;
         let mut offline = reports.values().flat_map(|it| &it.offline);
@@ -154,7 +157,7 @@ impl Client {
         })
     }
 
-    /// `janus mode recover`.
+    /// Recovers the cluster metadata, as `janus mode recover` does.
     async fn recover(&self, cluster: &recovery::Cluster, options: &Options) -> Result<(), Problem> {
         match recovery::recover(cluster, options, &mut Confirmation { accepts_loss: options.accept_data_loss }).await {
             Ok(report) => self.tell(format!(
@@ -167,7 +170,7 @@ impl Client {
         Ok(())
     }
 
-    /// Deletes the topics that a recovery from an older copy brought back.
+    /// Deletes again the topics that a recovery from outdated metadata brought back.
     async fn repeat_deletions(&mut self) -> Result<(), Problem> {
         let image = self.metadata.image();
         let Some(topic) = image.topics.values().find(|it| self.metadata.was_deleted(it.id)) else {
@@ -181,7 +184,7 @@ impl Client {
         Err(format!("the deletion of topic {} had to be repeated", topic.name).into())
     }
 
-    /// `janus strays restore` for a topic that clients have used and that is missing from the metadata.
+    /// Runs `janus strays restore` for topics that clients have used but the metadata lacks.
     async fn restore_topics(&mut self, reports: &BTreeMap<i32, Report>) -> Result<(), Problem> {
         let image = self.metadata.image();
         let is_missing =
@@ -205,7 +208,8 @@ impl Client {
         Err(format!("topic {} had to be restored from strays", stray.topic).into())
     }
 
-    /// `janus strays resume` where a partition has lost more than the failure model allows.
+    /// Runs `janus strays resume` for followers that halted to keep committed records, if their
+    /// partition has lost more than the failure model allows.
     async fn resume_exposed_followers(
         &mut self,
         reports: &BTreeMap<i32, Report>,
@@ -227,7 +231,8 @@ impl Client {
         if has_resumed { Err("halted followers had to be resumed".into()) } else { Ok(()) }
     }
 
-    /// Restores topics from their halted followers after a leader lost the tail of its log.
+    /// After a leader lost its log tail, restores the topic from the followers that halted instead
+    /// of truncating committed records.
     async fn elect_halted_followers(
         &mut self,
         reports: &BTreeMap<i32, Report>,
@@ -245,7 +250,7 @@ impl Client {
         Ok(())
     }
 
-    /// `janus strays restore`.
+    /// Restores a topic from the logs left on the brokers, as `janus strays restore` does.
     async fn restore(
         &mut self,
         reports: &BTreeMap<i32, Report>,
@@ -284,7 +289,8 @@ impl Client {
         deficits(&image, self.history.brokers).into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// A restored store can look healthy although no broker follows it. A new topic shows that all of them do.
+    /// Creates a topic to verify that all brokers receive metadata: a restored metadata store can
+    /// look healthy although no broker follows it.
     async fn probe(&mut self) -> Result<(), Failure> {
         let name = format!("probe-{}", now());
         let topic = CreatableTopic {
@@ -315,7 +321,8 @@ impl Client {
     }
 }
 
-/// `janus quorum add` or `janus quorum replace` for every controller whose current disk has no vote.
+/// Runs `janus quorum add` or `janus quorum replace` for every controller that is not a voter with
+/// its current directory id.
 async fn repair_voters(
     cluster: &recovery::Cluster,
     directory_ids: &BTreeMap<i32, Uuid>,

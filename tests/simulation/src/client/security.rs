@@ -27,11 +27,13 @@ const ALLOW: i8 = 3;
 const SCRAM_SHA_256: i8 = 1;
 
 impl Client {
-    /// Below the required feature level it tries only once, and `cluster::levels` verifies that nothing was stored.
+    /// Grants or revokes a user's ACL, SCRAM credential and quota. Below the required feature level
+    /// it tries only once, and `cluster::levels` verifies that nothing was stored.
     pub(super) async fn change_access(&mut self, user: &str, access: Access) {
         self.enable(JANUS_VERSION, SECURITY).await;
         let (since, action) = (now(), format!("change the access of {user} to {access:?}"));
-        // A grant request that timed out may still take effect after the revocation.
+        // A revocation is final only if the grant needed no retry: one that timed out may apply
+        // later.
         let is_final =
             self.evidence.borrow_mut().users.remove(user).is_some_and(|it| it.attempts == 1)
                 || access == Access::Granted;

@@ -16,9 +16,9 @@ use crate::history::{Partition, Producer, Stream};
 use crate::judge::{Record, now};
 use crate::kernel::{MILLISECOND, Random, Time};
 
-/// How long a stream continues after the last fault.
+/// How long a streaming producer keeps writing after the last fault.
 const AFTER_FAULTS: Time = 700 * MILLISECOND;
-/// After this many batches the pauses grow, so that a long history stays cheap.
+/// After this many batches the producer slows down, so that long simulation runs stay cheap.
 const QUICK_BATCHES: u64 = 100;
 /// How long a new leader requires unknown producers to start at sequence 0.
 const FAILOVER_PROTECTION: Time = 10_000 * MILLISECOND;
@@ -51,10 +51,11 @@ impl Client {
         }
     }
 
-    /// A new idempotent producer sends its batches on one connection without acting on the responses,
-    /// as a client with several requests in flight does. No batch may be stored after a rejected one.
-    /// After a failover, the remaining batches go to the new leader. With `loses_first`, the connection
-    /// to the first leader hangs, so that only a new leader receives anything.
+    /// A new idempotent producer sends its batches on one connection without acting on the
+    /// responses, as a client with several requests in flight does. No batch may be stored after a
+    /// rejected one. After a failover, the remaining batches go to the new leader. With
+    /// `loses_first`, the connection to the first leader hangs, so that only a new leader receives
+    /// anything.
     async fn pipeline(&mut self, stream: &Stream, pause: Duration, loses_first: bool) {
         let to = &stream.to;
         (self.producer, self.session) = (Producer::Idempotent, None);
@@ -65,7 +66,7 @@ impl Client {
         }
         let place = (topic, to.index);
         let (mut rejected, mut has_moved) = (None, false);
-        // Any other leader has been elected after `started`.
+        // Remember the current leader, so that any other is known to be elected after `started`.
         let (started, first_leader) = (now(), self.actual_leader(to));
         for sequence in 0..stream.in_flight as i32 {
             let successor = self

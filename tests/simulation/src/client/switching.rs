@@ -16,19 +16,21 @@ use crate::judge::now;
 use crate::kernel::{SECOND, Time};
 
 const DEADLINE: Duration = Duration::from_secs(1);
-/// A controller spends up to ten seconds checking whether the cluster can switch.
+/// The timeout of a mode switch request. The controller's checks can take ten seconds.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(12);
-/// Verifying the target reads its tree several times, which takes seconds on a throttled ensemble.
+/// The time allowed for verifying a switch's target ensemble. That reads the znode tree several
+/// times, which takes seconds on a throttled link.
 const SLOW_TARGET_CHECKS: Time = 20 * SECOND;
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(250);
 const TARGET_IN_USE: &str = "choose an empty chroot";
 const TARGET_LEADERLESS: &str = "the target store has no leader";
-/// How long the operator waits for the target to elect a leader.
+/// How long the operator waits for the target store of a mode switch to elect a leader.
 const TARGET_ELECTION_MAX: Time = 4 * SECOND;
 
 impl Client {
-    /// Returns once the cluster is in the other mode, regardless of which client requested the switch.
+    /// Returns once the cluster is in the other mode, regardless of which client requested the
+    /// switch.
     pub(super) async fn switch(&mut self) {
         let Some((mut ensemble, controllers)) = self.other_mode.clone() else {
             return self.tell("memory mode cannot be switched");
@@ -76,7 +78,8 @@ impl Client {
     }
 }
 
-/// The active controller of the newest generation, and its recorded state of the stores.
+/// Finds the active controller, and its [`Hint`] of which metadata store is in use. If several
+/// claim to be active, the newest store generation wins.
 pub(super) async fn find_active(controllers: &[String]) -> Option<(ControllerClient, Hint)> {
     let answers = join_all(controllers.iter().map(|endpoint| describe(endpoint))).await;
     let active = answers.into_iter().flatten().filter(|(_, reply)| reply.active);
@@ -97,7 +100,8 @@ async fn describe_mode(client: &mut ControllerClient) -> Option<DescribeModeRepl
     Some(client.describe_mode(request).await.ok()?.into_inner())
 }
 
-/// Runs `janus mode abort` if the target is lost or another store was copied into it. Returns what blocked the switch.
+/// Runs `janus mode abort` if the switch's target store is lost or was overwritten with another
+/// store. Returns what blocked the switch.
 async fn abort_if_blocked(
     mut client: ControllerClient,
     leaderless_since: &mut Option<Time>,

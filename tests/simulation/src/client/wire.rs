@@ -64,8 +64,8 @@ pub fn first<T>(entries: impl IntoIterator<Item = T>) -> Result<T, Failure> {
 }
 
 pub struct Wire {
-    /// Replaces the default request timeout. A connection that exceeds it stays open for a while, as it would behind a
-    /// proxy, so that the broker still completes the request.
+    /// Replaces the default request timeout. A connection that exceeds it stays open for a while,
+    /// as it would behind a proxy, so that the broker still completes the request.
     pub timeout: Option<Duration>,
     abandoned: VecDeque<TcpStream>,
     /// The addresses of broker 1, 2 and so on.
@@ -117,7 +117,8 @@ impl Wire {
     ) -> Result<Vec<R::Response>, Failure> {
         let first_id = self.correlation_id + 1;
         self.correlation_id += requests.len() as i32;
-        // After an error the connection is not used again: the next response would belong to an old request.
+        // After an error the connection is not used again: the next response would belong to an old
+        // request.
         let mut connection = self.connections.remove(&broker);
         let address = self.addresses.get(broker as usize - 1).cloned().unwrap_or_default();
         let exchanged = async {
@@ -196,7 +197,7 @@ impl Wire {
             return Err(Failure::Silence("the response lacks the topic".into()));
         };
         if let Err(refused) = accept(topic.error_code) {
-            // Another broker may have newer metadata.
+            // Ask another broker next time, as it may have newer metadata.
             self.try_next_broker();
             return Err(refused);
         }

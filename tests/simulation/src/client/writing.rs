@@ -95,7 +95,8 @@ impl Client {
                     Err(_) => {}
                 }
                 match outcome {
-                    // Shortly after its election, a leader returns this error for a gap in the sequence numbers.
+                    // Treat this as a sequence error: a newly elected leader returns it for a
+                    // sequence gap.
                     Err(failure @ Failure::Refused(ErrorCode::NotLeaderOrFollower))
                         if now() > started + DELIVERY_TIMEOUT
                             && it.evidence.borrow().exposure.was_exposed((topic, to.index))
@@ -105,14 +106,16 @@ impl Client {
                         Ok((topic, Err(failure)))
                     }
                     Err(failure) if did_nothing(&failure) => Err(failure),
-                    // The partition has lost earlier batches of this producer, so get a new producer id.
+                    // The partition has lost earlier batches of this producer, so get a new
+                    // producer id.
                     Err(failure @ Failure::Refused(ErrorCode::OutOfOrderSequenceNumber))
                         if it.evidence.borrow().exposure.was_exposed((topic, to.index)) =>
                     {
                         it.session = None;
                         Ok((topic, Err(failure)))
                     }
-                    // A retry could arrive after the producer has expired, and be stored twice.
+                    // Do not retry: the batch could arrive after the producer id has expired, and
+                    // be stored twice.
                     Err(failure) if it.history.has_expirations() => {
                         it.session = None;
                         it.wire.forget(&to.topic);
@@ -151,11 +154,13 @@ impl Client {
         self.evidence.borrow_mut().sent(self.number, (topic, to), records, outcome, offset);
     }
 
-    /// Checks that the ISR met `min.insync.replicas` for a successful acks=all request that was sent at `sent`.
+    /// Checks that the ISR met `min.insync.replicas` for a successful acks=all request that was
+    /// sent at `sent`.
     fn check_in_sync(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let wanted = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
-        // A leader that is partitioned from the controllers may keep using its last known ISR while those followers
-        // fetch from it. It also stays unfenced for a session timeout after each controller election.
+        // A leader that is partitioned from the controllers may keep using its last known ISR while
+        // those followers fetch from it. It also stays unfenced for a session timeout after each
+        // controller election.
         let in_touch = self.metadata.with(|image| image.is_active(broker)) && !is_cut_off(broker);
         let alone_since = self.metadata.alone_since(topic, to.index).filter(|_| in_touch);
         if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
@@ -167,9 +172,10 @@ impl Client {
         }
     }
 
-    /// With `flush.messages=1`, the leader has synced an acknowledged record, and with acks=all the whole ISR has.
+    /// Checks that with `flush.messages=1` an acknowledged record is synced on the leader, and with
+    /// acks=all on the whole ISR.
     fn check_synced(&self, leader: i32, topic: Uuid, to: &Partition, number: u64) {
-        // A topic that was recovered from its logs alone has lost its configuration.
+        // Skip a topic that was recovered from its logs alone: it has lost its configuration.
         let resource = ConfigResource::Topic(to.topic.as_str().into());
         let has_lost_config = self.evidence.borrow().metadata_lost
             && self.metadata.with(|image| {
@@ -179,7 +185,8 @@ impl Client {
             return;
         }
         let mut brokers = vec![leader];
-        // Restored metadata has an outdated ISR.
+        // With acks=all, check the ISR too, unless the metadata was restored and its ISR is
+        // outdated.
         if self.producer != Producer::Hasty && !self.metadata.awaits_recovery() {
             self.metadata.with(|image| {
                 let partition =
@@ -196,10 +203,12 @@ impl Client {
         }
     }
 
-    /// Checks that a broker that acknowledged an acks=1 request had not lost leadership long before `sent`.
+    /// Checks that a broker that acknowledged an acks=1 request had not lost leadership long before
+    /// `sent`.
     fn check_leads(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let Some((leader, since)) = self.metadata.leading(topic, to.index) else { return };
-        // A partition without a leader waits for this broker if no other replica is eligible, or until it is deleted.
+        // This broker has no successor if the partition is deleted, or is leaderless with no other
+        // eligible replica.
         let has_successor = self.metadata.with(|image| {
             let partition =
                 image.topic_names.get(&topic).and_then(|it| image.partition(it, to.index));
@@ -215,8 +224,8 @@ impl Client {
         }
     }
 
-    /// Sends one Produce request and returns the base offset. Without `sequence`, the batch follows the last
-    /// acknowledged one.
+    /// Sends one Produce request and returns the base offset. Without `sequence`, the batch follows
+    /// the last acknowledged one.
     pub(super) async fn send_sequence(
         &mut self,
         topic: Uuid,
@@ -277,14 +286,16 @@ impl Client {
         Ok(answer.base_offset)
     }
 
-    /// A producer id must be unique: brokers would drop the batches of its second owner as duplicates.
+    /// Checks that a new producer id is unique. Brokers would drop a second owner's batches as
+    /// duplicates.
     pub(super) fn check_producer_id(&self, id: i64) -> Result<(), Failure> {
         let mut evidence = self.evidence.borrow_mut();
         if evidence.producer_ids.insert(id) {
             return Ok(());
         }
         let what = format!("producer id {id} was assigned twice");
-        // A restored store cannot be detected while every server that has seen newer metadata is down.
+        // Tolerate duplicates until the metadata is recovered: a restored store cannot be detected
+        // while every server that has seen newer metadata is down.
         if !self.metadata.awaits_recovery() {
             evidence.object("producer-id", "", what.clone());
         }
@@ -298,7 +309,8 @@ impl Client {
             accept(answer.error_code)?;
             let (id, epoch) = (answer.producer_id, answer.producer_epoch);
             if let Err(duplicate) = self.check_producer_id(id) {
-                // Quick retries would use up the duplicates, and hide a broker that keeps them after the recovery.
+                // Back off: quick retries would use up the duplicate ids, and hide a broker that
+                // still assigns them after the metadata recovery.
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 return Err(duplicate);
             }
@@ -310,7 +322,8 @@ impl Client {
 
 /// The header that holds a record's number. Unlike the value, it also exists in a tombstone.
 const NUMBER: &[u8] = b"number";
-/// The prefix of the keys that transactions write. Their values depend on the outcome, so they have their own checker.
+/// The prefix of the keys that transactions write. Their values depend on the outcome, so they have
+/// their own checker.
 pub(super) const TRANSACTIONAL_KEY: &str = "t";
 
 pub(super) fn encode(
@@ -331,7 +344,7 @@ pub(super) fn encode(
     }
 }
 
-/// The inverse of [`encode`]. Returns `None` if no client of this history wrote the record.
+/// The inverse of [`encode`]. Returns `None` if no simulated client wrote the record.
 pub fn decode(record: &records::Record) -> Option<Record> {
     let (name, number) = record.headers.first()?;
     let number = number.as_deref().filter(|_| name == NUMBER)?;

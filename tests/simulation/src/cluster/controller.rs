@@ -75,7 +75,8 @@ impl ControllerProcess {
         self.run_in(multiplexer, stop).await;
     }
 
-    /// Serves until `stop` resolves. The multiplexer must wrap every store that it opens with [`Metadata::watch`].
+    /// Serves until `stop` resolves. The multiplexer must wrap every store that it opens with
+    /// [`Metadata::watch`].
     pub async fn run_in(self, multiplexer: StoreMultiplexer, stop: Stop) {
         let id = self.me.id;
         let stop = async move {

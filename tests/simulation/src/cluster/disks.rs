@@ -24,7 +24,7 @@ pub struct Backup {
 }
 
 struct Disk {
-    /// Directories have no contents, and sort before their entries.
+    /// The contents of each path, or `None` for a directory. Directories sort before their entries.
     files: BTreeMap<PathBuf, Option<Vec<u8>>>,
     raft_logs: BTreeMap<Uuid, MemoryDisk>,
 }
@@ -60,7 +60,8 @@ impl Cluster {
         let key = [&topic.as_bytes()[..], &partition.to_be_bytes()].concat();
         let recorded = self.directories(node).into_iter().filter_map(|directory| {
             let slots = fs::read(directory.join("janus-high-watermarks")).ok()?;
-            // A slot starts with a CRC, the key and the offset.
+            // Each fixed-size slot of the high watermark file starts with a CRC, the key and the
+            // offset.
             let mut entries = slots.chunks_exact(HIGH_WATERMARK_SLOT_BYTES);
             let entry = entries.find_map(|slot| slot[4..].strip_prefix(&*key))?;
             Some(i64::from_be_bytes(*entry.first_chunk()?))
@@ -87,7 +88,8 @@ impl Cluster {
         Backup { disks, ensemble: self.persistent.ensemble.backup() }
     }
 
-    /// Gives a stopped server a newly formatted disk. ZooKeeper servers share their data.
+    /// Gives a stopped server a newly formatted disk. For a ZooKeeper server this empties the whole
+    /// ensemble, whose servers share their data.
     pub fn wipe(&self, node: NodeId) {
         if self.layout.server_nodes().contains(&node) {
             return self.persistent.ensemble.restore(Ensemble::new(zookeeper::TICK_MS));
@@ -115,7 +117,8 @@ impl Cluster {
         }
     }
 
-    /// Rolls back only the raft logs of a stopped controller, as a write-ahead log does whose replay ends early.
+    /// Rolls back only the raft logs of a stopped controller, as a write-ahead log does whose
+    /// replay ends early.
     pub fn restore_raft_logs(&self, node: NodeId, backup: &Backup) {
         self.persistent.logs.restore(node, &backup.disks[node].raft_logs);
     }

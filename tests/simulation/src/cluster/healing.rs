@@ -1,4 +1,5 @@
-//! Checks the reassignments of a history in which only healing starts them.
+//! Checks the reassignments started by healing, the automatic replacement of an absent broker's
+//! replicas. It applies to runs without other reassignments.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ impl HealingCheck {
         Some(Self { delay: delay_ms * MILLISECOND, unfenced_at: BTreeMap::new() })
     }
 
-    /// Call it with the image that a commit is applied to.
+    /// Records which brokers are unfenced now. Call it with the image before each metadata commit.
     pub fn observe(&mut self, image: &ClusterImage) {
         self.unfenced_at
             .extend(image.brokers.values().filter(|it| !it.fenced).map(|it| (it.id, now())));

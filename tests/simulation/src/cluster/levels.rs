@@ -1,6 +1,7 @@
 //! Checks that a server capped at an older feature level is never sent anything newer.
 //!
-//! A capped server is the current code and would decode every record, so the checks look at what is committed.
+//! A capped server is the current code and would decode every record, so the checks look at what is
+//! committed.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,9 @@ use metadata::{ClusterImage, Record, Uuid};
 
 #[derive(Default)]
 pub struct Levels {
-    /// The cap of each server's latest process, by node id.
+    /// The highest feature level that each server's latest process supports, by node id.
     running: BTreeMap<i32, Level>,
-    /// The cap of each process that has registered, by incarnation.
+    /// The highest feature level that each registered process supports, by incarnation id.
     registered: BTreeMap<Uuid, Level>,
 }
 
@@ -20,7 +21,8 @@ impl Levels {
         self.running.insert(id, cap);
     }
 
-    /// Checks a commit of `records` that led from level `before` to `image`.
+    /// Checks a metadata commit against the servers' feature levels. `before` is the finalized
+    /// level before `records`, and `image` the result.
     pub fn check(
         &mut self,
         before: Level,

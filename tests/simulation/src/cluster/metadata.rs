@@ -1,8 +1,9 @@
 //! Observes the metadata that the controllers commit, in every mode.
 //!
-//! Each store that a controller opens is wrapped, so that its loads and commits are visible here immediately. The
-//! checkers and the failure model read this instead of querying the cluster. Every commit is checked: a leader epoch
-//! has only one leader, and `succession` verifies that the store was allowed to accept it.
+//! Each store that a controller opens is wrapped, so that its loads and commits are visible here
+//! immediately. The checkers and the failure model read this instead of querying the cluster. Every
+//! commit is checked: a leader epoch has only one leader, and `succession` verifies that the store
+//! was allowed to accept it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,16 +32,17 @@ pub struct Metadata(Arc<Mutex<Known>>);
 #[derive(Default)]
 struct Known {
     succession: Succession,
-    /// The image of the active store.
+    /// The metadata image of the active metadata store.
     image: ClusterImage,
     /// The leader for each topic id, partition and leader epoch.
     leaders: BTreeMap<(Uuid, i32, i32), BrokerId>,
-    /// The store handle that committed in each epoch of each store, numbered by `opened`.
+    /// The controller that committed in each epoch of each metadata store, identified by the value
+    /// of `opened` when it opened the store.
     controllers: BTreeMap<(StoreName, ControllerEpoch), u64>,
     newest_epoch: Option<(StoreName, ControllerEpoch)>,
-    /// The time of the first commit in `newest_epoch`.
+    /// The time of the first metadata commit in the newest controller epoch.
     elected_at: Time,
-    /// How often a controller has opened a store.
+    /// How many times controllers have opened a metadata store.
     opened: u64,
     violation: Option<String>,
     leavers: Vec<Leaver>,
@@ -70,7 +72,8 @@ struct Known {
 /// An active broker that left an ISR, though it still has a replica.
 pub struct Leaver {
     pub at: Time,
-    /// The time of the first commit by the controller that removed it.
+    /// The election time of the controller that shrank the ISR, taken from its first metadata
+    /// commit.
     pub elected_at: Time,
     pub partition: TopicPartition,
     pub broker: BrokerId,
@@ -82,7 +85,8 @@ impl Metadata {
         Self(Arc::new(Mutex::new(Known { healing, ..Known::default() })))
     }
 
-    /// Wraps a store that a controller has opened, so that it reports everything that it loads and commits.
+    /// Wraps a store that a controller has opened, so that it reports everything that it loads and
+    /// commits.
     pub fn watch(&self, name: StoreName, quorum: Arc<dyn Quorum>) -> Arc<dyn Quorum> {
         let number = {
             let mut known = self.lock();
@@ -105,7 +109,7 @@ impl Metadata {
         look(&self.lock().image)
     }
 
-    /// The first invariant violation by a commit, if any.
+    /// The first invariant violation by a metadata commit, if any.
     pub fn violation(&self) -> Option<String> {
         self.lock().violation.clone()
     }
@@ -126,7 +130,8 @@ impl Metadata {
 
     /// When the ISR of a replicated partition shrank to only its leader.
     pub fn alone_since(&self, topic: Uuid, partition: i32) -> Option<Time> {
-        // The previous controller may have failed before the ISR change reached the leader.
+        // Count from the last controller election at the earliest: the previous controller may have
+        // failed before the ISR change reached the leader.
         let known = self.lock();
         known.alone_since.get(&(topic, partition)).map(|since| known.elected_at.max(*since))
     }
@@ -179,13 +184,13 @@ impl Metadata {
         (known.succession.position(), known.image.clone())
     }
 
-    /// Whether an operator fault has altered a store that no recovery has replaced yet.
+    /// Whether an operator fault has altered a metadata store that has not been recovered yet.
     pub fn awaits_recovery(&self) -> bool {
         let succession = &self.lock().succession;
         succession.is_tampered() && succession.recovered_generation() == 0
     }
 
-    /// See [`Succession::set_tampered`].
+    /// Suspends or resumes the checks of metadata commits. See [`Succession::set_tampered`].
     pub fn set_tampered(&self, tampered: bool) {
         let mut known = self.lock();
         if tampered || known.succession.is_tampered() {
@@ -194,7 +199,8 @@ impl Metadata {
             known.alone_since.clear();
             known.leading.clear();
             if !tampered {
-                // The image lacks the commits whose response was lost during the incident.
+                // Reload the image: it lacks the commits whose response was lost while checks were
+                // suspended.
                 known.image = known.succession.image();
             }
         }
@@ -225,7 +231,8 @@ impl Known {
             if let Some(Err(what)) = self.healing.as_ref().map(|it| it.check(&before, after)) {
                 self.object(what);
             }
-            // An unclean election replaces the whole ISR.
+            // Ignore ISR changes from reassignments and from unclean elections, which replace the
+            // whole ISR.
             if after.recovering
                 || before.replicas != after.replicas
                 || !before.removing_replicas.is_empty()
@@ -233,7 +240,7 @@ impl Known {
                 continue;
             }
             let left = before.isr.iter().filter(|it| !after.isr.contains(it));
-            // A leader leaves the ISR only at its own request.
+            // Ignore the previous leader: it leaves the ISR only at its own request.
             let left = left.filter(|it| before.leader != Some(**it));
             let left = left.filter(|it| after.replicas.contains(it) && self.image.is_active(**it));
             let left = left.filter(|it| after.replica_state(**it) == ReplicaState::Online);
@@ -462,7 +469,8 @@ impl MetadataStore for WatchedStore {
                 known.image = known.succession.image();
                 known.count_deletions(&before, records);
                 known.note_forgotten_topics(&before);
-                // A recovered store must not reuse a leader epoch of the lost one.
+                // After a metadata recovery, check that no leader epoch of the lost store is
+                // reused.
                 if known.succession.recovered_generation() > 0 {
                     known.check_leaders(records);
                 }

@@ -1,6 +1,8 @@
-//! The servers of a simulated cluster: which node runs which one, and how they are started and stopped.
+//! The servers of a simulated cluster: which node runs which one, and how they are started and
+//! stopped.
 //!
-//! Nodes are numbered in this order: brokers, controllers, ZooKeeper servers, the client node and the operator node.
+//! Nodes are numbered in this order: brokers, controllers, ZooKeeper servers, the client node and
+//! the operator node.
 
 mod controller;
 mod disks;
@@ -56,12 +58,12 @@ pub enum Mode {
 
 /// Runs the controllers of a simulated cluster and the servers that they depend on.
 pub trait ControlPlane {
-    /// The process of a controller or ZooKeeper server, which exits when `stop` resolves. The node may be restarted
-    /// after any exit, so persistent state belongs in files under `Site::folder`.
+    /// The process of a controller or ZooKeeper server, which exits when `stop` resolves. The node
+    /// may be restarted after any exit, so persistent state belongs in files under `Site::folder`.
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()>;
 
-    /// Called when a node starts or resumes, or is stopped, killed or frozen. Modes with their own failure detection
-    /// ignore it.
+    /// Called when a node starts or resumes, or is stopped, killed or frozen. Modes with their own
+    /// failure detection ignore it.
     fn takes_part(&mut self, _node: NodeId, _takes_part: bool) {}
 }
 
@@ -88,7 +90,7 @@ impl Layout {
         first..first + self.servers
     }
 
-    /// Where the clients run.
+    /// The node on which the clients run.
     pub fn client_node(&self) -> NodeId {
         self.server_nodes().end
     }
@@ -112,7 +114,7 @@ pub struct Site {
     pub layout: Layout,
     /// The node's data directory, which survives restarts.
     pub folder: PathBuf,
-    /// Where every controller reports what it commits.
+    /// The observer to which every controller reports its metadata commits.
     pub metadata: Metadata,
     /// The server configuration, parsed as in production. `None` for ZooKeeper servers.
     pub server: Option<Server>,
@@ -131,7 +133,7 @@ pub fn log_dir_of(broker: i32, number: usize) -> String {
     format!("{WORKING_DIRECTORY}/node-{broker}{}", if number == 1 { "" } else { ".second" })
 }
 
-/// The listeners on which a fault delays `api`.
+/// The listener ports on which a fault can delay the requests or responses of `api`.
 pub fn ports_of(api: kafka::ApiKey, responses: bool) -> &'static [u16] {
     match api {
         kafka::ApiKey::AddPartitionsToTxn if responses => &[REPLICATION_PORT],
@@ -144,17 +146,17 @@ pub struct Cluster {
     pub world: World,
     pub layout: Layout,
     pub metadata: Metadata,
-    /// The mode in the configuration files.
+    /// The coordination mode that the cluster is configured to start in.
     pub first_mode: Mode,
     /// Whether controllers start with a typo in the chroot of `zookeeper.connect`.
     pub wrong_chroot: bool,
-    /// A directory that its broker starts without.
+    /// A log directory that is unavailable when its broker starts.
     pub missing_directory: Option<PathBuf>,
-    /// Whether that directory has failed. Otherwise it is left out of `log.dirs`.
+    /// Whether `missing_directory` fails with I/O errors. Otherwise it is left out of `log.dirs`.
     pub directory_has_failed: bool,
     /// The replicas that were unreadable, the latest last. Their directories may have gone offline.
     pub unreadable_replicas: Vec<PathBuf>,
-    /// The feature level at which each old server is capped when it starts.
+    /// The highest feature level that each server that is not upgraded supports when it starts.
     pub caps: BTreeMap<NodeId, i16>,
     /// Every start of a broker process: its id and the time.
     pub broker_starts: Vec<(i32, Time)>,
@@ -164,13 +166,14 @@ pub struct Cluster {
     switches: bool,
     has_racks: bool,
     folder: PathBuf,
-    /// The history's settings, for every server: `key=value`.
+    /// The scenario's `key=value` settings, which apply to every server.
     settings: Vec<String>,
     terminations: BTreeMap<NodeId, oneshot::Sender<()>>,
 }
 
 impl Cluster {
-    /// Formats the directories in `folder`. Nothing runs yet.
+    /// Creates a cluster with formatted data directories under `folder`, without starting any
+    /// server.
     pub fn new(history: &History, folder: &Path, mode: Mode) -> Self {
         let switches = history.switches() && mode != Mode::Memory;
         let persistent = stores::Persistent {
@@ -284,12 +287,12 @@ impl Cluster {
         self.world.start(node, process);
     }
 
-    /// Whether a server is capped below the finalized level. It is upgraded at its next start.
+    /// Whether a server does not support the finalized feature level. Its next start upgrades it.
     pub fn is_outdated(&self, node: NodeId) -> bool {
         self.caps.get(&node).is_some_and(|cap| *cap < self.metadata.with(|image| image.level()))
     }
 
-    /// `kill -9`.
+    /// Kills a node's process, like `kill -9`.
     pub fn kill(&mut self, node: NodeId) {
         self.world.kill(node);
         self.takes_part(node, false);
@@ -298,7 +301,7 @@ impl Cluster {
     /// SIGTERM: the process keeps running until its graceful shutdown completes.
     pub fn terminate(&mut self, node: NodeId) {
         if let Some(terminate) = self.terminations.remove(&node) {
-            // The process may have exited already.
+            // Ignore a send error: the process may have exited already.
             terminate.send(()).ok();
             self.takes_part(node, false);
         }
@@ -311,7 +314,7 @@ impl Cluster {
         lost
     }
 
-    /// SIGSTOP or SIGCONT.
+    /// Pauses or resumes a node's process, like SIGSTOP and SIGCONT.
     pub fn freeze(&mut self, node: NodeId, frozen: bool) {
         self.world.freeze(node, frozen);
         self.takes_part(node, !frozen);
@@ -323,8 +326,8 @@ impl Cluster {
         }
     }
 
-    /// The ZooKeeper connect string and the controller endpoints for a mode switch. `None` if this cluster never
-    /// switches.
+    /// The ZooKeeper connect string and the controller endpoints for a mode switch. `None` if this
+    /// cluster never switches.
     pub fn other_mode(&self) -> Option<(String, Vec<String>)> {
         let endpoints = self.layout.controller_endpoints().into_iter().map(|(_, it)| it);
         self.switches.then(|| (zookeeper::connect(&self.layout), endpoints.collect()))

@@ -1,7 +1,8 @@
 //! The raft logs of the controllers.
 //!
-//! Everything is production code except the store of the log, which is in memory instead of RocksDB. Like RocksDB,
-//! which buffers its writes in the process, it loses unsynced entries when the process ends. Snapshots are files.
+//! Everything is production code except the store of the log, which is in memory instead of
+//! RocksDB. Like RocksDB, which buffers its writes in the process, it loses unsynced entries when
+//! the process ends. Snapshots are files.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,15 +17,17 @@ use crate::system_calls::kernel;
 
 /// How long a sync takes on a disk without faults.
 const SYNC_TIME: Duration = Duration::from_millis(1);
-/// Low, so that short histories also take snapshots.
+/// The raft entries between two snapshots. It is low, so that short runs also take snapshots.
 pub const SNAPSHOT_AFTER_ENTRIES: u64 = 50;
 
-/// The raft logs of all controllers, with one simulated disk per controller and quorum. Clones share the disks.
+/// The raft logs of all controllers, with one simulated disk per controller and quorum. Clones
+/// share the disks.
 #[derive(Clone, Default)]
 pub struct Logs(Arc<Mutex<BTreeMap<(NodeId, Uuid), MemoryDisk>>>);
 
 impl Logs {
-    /// Called when a process starts: its logs lose a random part of what the previous process left unsynced.
+    /// Called when a process starts: its logs lose a random part of what the previous process left
+    /// unsynced.
     pub fn restart(&self, node: NodeId) {
         let disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (_, disk) in disks.range((node, Uuid::nil())..=(node, Uuid::max())) {

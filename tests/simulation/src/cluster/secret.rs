@@ -1,4 +1,4 @@
-//! The cluster secret, which a cluster needs if its history enables the authorizer.
+//! The secret with which servers authenticate each other, needed when the authorizer is enabled.
 
 use std::path::Path;
 
@@ -9,7 +9,8 @@ use crate::history::History;
 
 const SECRET: &[u8] = b"the secret of a simulated cluster";
 
-/// Writes the secret into `folder` if the history needs one, and returns the settings that refer to it.
+/// Writes the secret into `folder` if the history needs one, and returns the settings that refer to
+/// it.
 pub(super) fn settings(history: &History, folder: &Path) -> Vec<String> {
     if !history.settings.iter().any(|it| it.key == "authorizer.class.name") {
         return Vec::new();
@@ -18,7 +19,7 @@ pub(super) fn settings(history: &History, folder: &Path) -> Vec<String> {
     std::fs::write(&file, SECRET).expect("a file in memory");
     vec![
         format!("janus.cluster.secret.file={}", file.display()),
-        // Reloading would start a thread.
+        // Disable reloading, which would start a thread outside the simulation.
         "janus.security.reload.interval.ms=0".to_owned(),
     ]
 }

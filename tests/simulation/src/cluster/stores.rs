@@ -1,5 +1,5 @@
-//! Controllers in raft or ZooKeeper mode. They open their stores as the real program does, so they can switch modes and
-//! take part in a recovery.
+//! Controllers in raft or ZooKeeper mode. They open their stores as the real program does, so they
+//! can switch modes and take part in a recovery.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use super::succession::name_of;
 use super::{ControlPlane, ControllerProcess, Metadata, Site, Stop, zookeeper};
 use crate::kernel::NodeId;
 
-/// The stored metadata that is not in files. Clones share it.
+/// The raft logs and ZooKeeper data, which survive restarts but are not files. Clones share them.
 #[derive(Clone)]
 pub struct Persistent {
     pub ensemble: ensemble::Server,
@@ -67,7 +67,8 @@ async fn run(site: Site, logs: Logs, stop: Stop) {
     }
 }
 
-/// The production stores, except that raft logs are in memory and no work is moved to other threads.
+/// The production stores, except that raft logs are in memory and no work is moved to other
+/// threads.
 struct SimulatedStores {
     real: ControllerStores,
     node: NodeId,

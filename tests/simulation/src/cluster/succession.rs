@@ -1,6 +1,8 @@
-//! Tracks which metadata store is active across mode switches, from the controllers' loads and commits.
+//! Tracks which metadata store is active across mode switches, from the controllers' loads and
+//! commits.
 //!
-//! It checks each commit: only one store accepts changes at a time, and its successor starts with all of them.
+//! It checks each commit: only one store accepts changes at a time, and its successor starts with
+//! all of them.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,7 @@ pub enum StoreName {
     Quorum(Uuid),
 }
 
-/// The operator appends this to a chroot that is in use.
+/// The suffix that the operator appends to a ZooKeeper chroot that is already in use.
 pub const NEW_CHROOT: &str = "-new";
 
 /// The maximum length of a reported difference between two stores.
@@ -26,34 +28,37 @@ pub struct Succession {
     stores: BTreeMap<StoreName, Contents>,
     /// The active store and its generation. `None` until a store is opened.
     serving: Option<(StoreName, u32)>,
-    /// An operator fault has altered a store. Until the runbook completes, stores may roll back or diverge.
+    /// An operator fault has altered a store. Until the runbook completes, stores may roll back or
+    /// diverge.
     tampered: bool,
     /// The last store and controller epoch in use since the operator fault.
     used: Option<(StoreName, ControllerEpoch)>,
-    /// The generation of the last recovery. A store that it replaced may still accept writes, which have no effect.
+    /// The store generation that the last metadata recovery started. A store that it replaced may
+    /// still accept writes, which have no effect.
     recovered_generation: u32,
 }
 
 #[derive(Clone, Default)]
 struct Contents {
-    /// The epoch of the last commit.
+    /// The controller epoch of the last metadata commit.
     epoch: ControllerEpoch,
     offset: Offset,
     image: ClusterImage,
 }
 
-/// The classification of a commit.
+/// What a metadata commit did, as far as mode switches are concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Commit {
     /// A controller already loaded this commit before its writer got the response.
     Known,
     /// A metadata change in the active store.
     Change,
-    /// It copied metadata from the active store to an inactive one.
+    /// A commit that copied metadata from the active store to an inactive one.
     Copy,
-    /// It made the next store the active one.
+    /// A commit that made the next metadata store the active one.
     Succession,
-    /// A change in a store that brokers use after an operator fault. It may not continue the previous image.
+    /// A change in a store that brokers use after an operator fault. It may not continue the
+    /// previous image.
     Unverified,
 }
 
@@ -65,7 +70,8 @@ pub fn name_of(store: &Store) -> StoreName {
 }
 
 impl Succession {
-    /// Records that a controller has opened a store. The first one opened is the initial active store.
+    /// Records that a controller has opened a store. The first one opened is the initial active
+    /// store.
     pub fn opened(&mut self, store: StoreName) {
         self.serving.get_or_insert((store, FIRST_GENERATION));
     }
@@ -87,13 +93,13 @@ impl Succession {
         self.recovered_generation
     }
 
-    /// The position of [`Succession::image`].
+    /// The position in the metadata log that [`Succession::image`] reflects.
     pub fn position(&self) -> Position {
         let serving = self.serving.and_then(|(store, _)| self.stores.get(&store));
         serving.map(|it| Position { epoch: it.epoch, offset: it.offset }).unwrap_or_default()
     }
 
-    /// The offset that a store must have reached.
+    /// The metadata offset that `store` must have reached.
     pub fn offset(&self, store: StoreName) -> Offset {
         self.stores.get(&store).filter(|_| !self.tampered).map_or(0, |it| it.offset)
     }
@@ -119,12 +125,13 @@ impl Succession {
         if self.tampered {
             return Ok(());
         }
-        // The response to the commit that activated this store may have been lost.
+        // Check whether this store is now active: the activating commit's response may have been
+        // lost.
         self.succeed(store).map(drop)
     }
 
-    /// Resets the checker's copy of `store` to the active controller's `image` if, during an operator fault, another
-    /// controller has loaded older metadata.
+    /// Resets the checker's copy of `store` to the active controller's `image` if, during an
+    /// operator fault, another controller has loaded older metadata.
     pub fn resumed(&mut self, store: StoreName, offset: Offset, image: &ClusterImage) {
         let contents = self.stores.entry(store).or_default();
         if self.tampered && contents.offset < offset {
@@ -168,7 +175,8 @@ impl Succession {
         if serving == store {
             return Ok(Commit::Change);
         }
-        // The record that retires a store may take effect before its writer gets the response.
+        // Exempt the record that retires a store: it may take effect before its writer gets the
+        // response.
         let leaves = |record: &Record| matches!(record, Record::Mode(it) if it.generation > epoch.generation);
         if decides && epoch.generation < generation && !records.iter().any(leaves) {
             return Err(format!(
@@ -180,8 +188,8 @@ impl Succession {
         Ok(Commit::Copy)
     }
 
-    /// Tracks the active store after an operator fault. A store is active if a recovery created it, if it has committed
-    /// a broker's request, or if such a store has switched to it.
+    /// Tracks the active store after an operator fault. A store is active if a recovery created it,
+    /// if it has committed a broker's request, or if such a store has switched to it.
     fn follow(&mut self, store: StoreName, epoch: ControllerEpoch, records: &[Record]) -> Commit {
         let generation = epoch.generation;
         let image = &self.stores[&store].image;

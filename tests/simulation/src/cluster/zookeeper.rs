@@ -1,4 +1,5 @@
-//! The servers of a ZooKeeper ensemble, simulated by the crate `ensemble`. The client library is production code.
+//! The servers of a ZooKeeper ensemble, simulated by the crate `ensemble`. The client library is
+//! production code.
 
 use ensemble::Server;
 use tokio::net::TcpListener;
@@ -13,7 +14,8 @@ pub const CHROOT: &str = "/janus";
 pub const TICK_MS: u32 = 500;
 pub const SESSION_TIMEOUT_MS: u32 = 3_000;
 
-/// One in this many ensembles is so slow that loading the metadata takes longer than the session timeout.
+/// One in this many ensembles is so slow that loading the metadata takes longer than the session
+/// timeout.
 const SLOW_ONE_IN: u64 = 8;
 const SLOW_BYTES_PER_MS: u64 = 4;
 

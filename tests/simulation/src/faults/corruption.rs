@@ -14,7 +14,7 @@ use crate::kernel::NodeId;
 use crate::system_calls::kernel;
 
 const CORRUPT_BYTES: u64 = 16;
-/// The batch CRC does not cover the base offset.
+/// The position of the base offset's last byte in a batch. The batch CRC does not cover it.
 const BASE_OFFSET_LAST_BYTE: u64 = 7;
 
 struct CorruptBatch {
@@ -22,7 +22,8 @@ struct CorruptBatch {
     partition: Partition,
     node: NodeId,
     offsets: Range<i64>,
-    /// `offsets` plus the adjacent offsets that compaction has removed. Only intact neighbors prove such a gap.
+    /// `offsets`, extended by the adjacent gaps that compaction left. A replica can prove such a
+    /// gap only while the batches on both sides are intact.
     extent: Range<i64>,
 }
 
@@ -34,8 +35,8 @@ pub struct Corruption {
 }
 
 impl Corruption {
-    /// Corrupts a random batch that is below the checkpointed recovery point and intact on another replica. Returns a
-    /// description of it.
+    /// Corrupts a random batch that is below the checkpointed recovery point and intact on another
+    /// replica. Returns a description of it.
     pub fn inject(
         &mut self,
         cluster: &mut Cluster,
@@ -88,15 +89,17 @@ impl Corruption {
         });
     }
 
-    /// The partitions with a corrupt batch whose last intact copy was just removed by a fault or a reassignment. Copies
-    /// are counted only at those moments, so a broker that deletes the last one still fails the check.
+    /// The partitions with a corrupt batch whose last intact copy was just removed by a fault or a
+    /// reassignment. Copies are counted only at those moments, so a broker that deletes the last
+    /// one still fails the check.
     pub fn unrepairable(&mut self, cluster: &Cluster, after_fault: bool) -> Vec<(LogId, String)> {
         let mut found = Vec::new();
         for batch in &self.batches {
             let is_due =
                 after_fault || self.replicas[&batch.log] != replicas_of(cluster, batch.log);
             let is_corrupt = || !is_intact(&cluster.replica(batch.node, &batch.partition));
-            // A backup that has missed a purged tombstone could bring back deleted keys.
+            // Find how far tombstones were purged: a restored replica that missed one could bring
+            // back deleted keys, so it is no source for a repair.
             let purged = || purged_offset(&cluster.replica(batch.node, &batch.partition));
             if is_due && !self.has_intact_copy(cluster, batch, purged()) && is_corrupt() {
                 found.push((batch.log, batch.partition.topic.clone()));
@@ -111,7 +114,8 @@ impl Corruption {
         self.batches.iter().map(|it| (it.log, &it.partition, id_of(it.node)))
     }
 
-    /// A log that has missed a tombstone below `purged` does not count.
+    /// Whether another replica can repair `batch`. One that missed a tombstone below `purged`
+    /// cannot.
     fn has_intact_copy(&self, cluster: &Cluster, batch: &CorruptBatch, purged: i64) -> bool {
         let nodes = replicas_of(cluster, batch.log).into_iter().map(|id| id as usize - 1);
         nodes.filter(|node| *node != batch.node).any(|node| {
@@ -119,7 +123,8 @@ impl Corruption {
             let directory = cluster.replica(node, &batch.partition);
             let end_min = if purged_offset(&directory) < purged { purged } else { 0 };
             let stored = stored_batches(segments_in(&directory));
-            // Compaction may have removed the batch itself.
+            // Require only that the log reaches the batch's end: compaction may have removed the
+            // batch itself.
             !is_corrupt
                 && stored
                     .iter()
@@ -171,7 +176,8 @@ fn replicas_of(cluster: &Cluster, (topic, index): LogId) -> BrokerIds {
 /// The file, position and offsets of a batch.
 type StoredBatch = (PathBuf, Range<usize>, Range<i64>);
 
-/// Whether a batch no longer fits between its neighbors once this bit of its base offset is flipped.
+/// Whether a batch no longer fits between its neighbors once this bit of its base offset is
+/// flipped.
 fn is_detectable(batches: &[StoredBatch], index: usize, bit: u8) -> bool {
     let Some([before, batch, after]) = index.checked_sub(1).and_then(|it| batches.get(it..it + 3))
     else {
@@ -182,7 +188,8 @@ fn is_detectable(batches: &[StoredBatch], index: usize, bit: u8) -> bool {
     is_adjacent && (start < before.2.end || start + batch.2.end - batch.2.start > after.2.start)
 }
 
-/// The batches up to the first corrupt one of each file, except for files with a corrupt base offset.
+/// The batches up to the first corrupt one of each file, except for files with a corrupt base
+/// offset.
 fn stored_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
     let mut found = Vec::new();
     for file in segments {
@@ -197,7 +204,8 @@ fn stored_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
     found
 }
 
-/// Above this offset, log recovery treats corruption as a torn write.
+/// Reads a replica's checkpointed recovery point, above which log recovery treats corruption as a
+/// torn write.
 fn checkpointed_recovery_point(directory: &Path, of: &Partition) -> Option<i64> {
     if files_in(directory).any(|it| it.ends_with("truncated-recovery-point")) {
         return None;

@@ -1,8 +1,9 @@
 //! Decides which partitions have lost more than `docs/concepts/guarantees.md` allows.
 //!
-//! Up to `min.insync.replicas` - 1 brokers may lose data before a partition's ISR is full again. A partition that loses
-//! more is *exposed*: the checker no longer requires its committed records to be readable. All guarantees apply again
-//! to records that are committed after the cluster has recovered.
+//! Up to `min.insync.replicas` - 1 brokers may lose data before a partition's ISR is full again. A
+//! partition that loses more is *exposed*: the checker no longer requires its committed records to
+//! be readable. All guarantees apply again to records that are committed after the cluster has
+//! recovered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,7 @@ pub enum Loss {
 struct Event {
     broker: i32,
     loss: Loss,
-    /// The broker counts as restarted once it has registered with a different incarnation id.
+    /// The broker's incarnation id at the failure. It has restarted once it registers with another.
     incarnation: Option<Uuid>,
 }
 
@@ -49,8 +50,9 @@ impl Losses {
         }
     }
 
-    /// Forgets the partitions that have recovered, and returns those that are exposed. `unreadable`
-    /// lists the brokers on which a partition is corrupt or in a missing directory now.
+    /// Forgets the partitions that have recovered, and returns those that have lost more than the
+    /// failure model allows. `unreadable` lists the brokers on which a partition is now corrupt or
+    /// in a missing directory.
     pub fn review(
         &mut self,
         history: &History,
@@ -97,7 +99,8 @@ fn exceeds_the_model(
     if !events.iter().any(loses_records) {
         return false;
     }
-    // Without these, the controller cannot tell a crashed broker from one that has lost data.
+    // Whether the controller compares replica logs before an election. If not, it cannot tell a
+    // crashed broker from one that has lost data.
     let compares_logs = image.level() >= REPLICA_STATES
         && history.level.is_none()
         && history.setting("janus.unclean.recovery.timeout.ms") != Some("0")

@@ -1,8 +1,9 @@
 //! Starts and ends the faults of a history on schedule.
 //!
-//! In a history with `overlap`, a fault waits only for an earlier one on the same process, disk or link, and `storage`
-//! determines which guarantees remain. In other histories a fault also waits until it cannot exceed the failure model.
-//! A process that exits unexpectedly is restarted, as by a service manager.
+//! In a history with `overlap`, a fault waits only for an earlier one on the same process, disk or
+//! link, and `storage` determines which guarantees remain. In other histories a fault also waits
+//! until it cannot exceed the failure model. A process that exits unexpectedly is restarted, as by
+//! a service manager.
 
 mod corruption;
 mod losses;
@@ -28,10 +29,11 @@ use crate::world::World;
 /// The range of network latency without faults.
 const LATENCY: (Time, Time) = (MILLISECOND / 10, 2 * MILLISECOND);
 const DAMAGED_BYTES: u64 = 16;
-/// An unfenced follower may leave the ISR after this long without a fetch: the session timeout plus 500 ms, because its
-/// last long poll may have begun before the fault.
+/// An unfenced follower may leave the ISR after this long without a fetch: the session timeout plus
+/// 500 ms, because its last long poll may have begun before the fault.
 const SILENCE_MAX: Time = 3_500 * MILLISECOND;
-/// How long after the last fault a controller may be elected: a ZooKeeper session has to expire first.
+/// How long after the last fault a controller may be elected: a ZooKeeper session has to expire
+/// first.
 const ELECTION_MAX: Time = 4 * SECOND;
 /// How long brokers may take to reach a new controller.
 const RECONNECT_MAX: Time = 2 * SECOND;
@@ -50,15 +52,16 @@ pub struct Faults {
     stopped: BTreeSet<i32>,
     /// Whether a client may reassign a partition to two brokers.
     has_reassignments: bool,
-    /// One of `stopped` lost data.
+    /// Whether one of the `stopped` brokers lost data.
     lossy: bool,
-    /// The incarnation ids of stopped brokers. An ISR with such a broker is not full until it has registered again.
+    /// The incarnation ids of stopped brokers. An ISR with such a broker is not full until it has
+    /// registered again.
     old_incarnations: BTreeMap<i32, metadata::Uuid>,
     /// The start of the first fault from which the cluster has not fully recovered.
     disturbed_since: Option<Time>,
     /// The start of the period in which a fault may have kept a running follower from fetching.
     unheard_since: Option<Time>,
-    /// The end of the last such period that was long enough to shrink an ISR.
+    /// The end of the last interruption of follower fetches that was long enough to shrink an ISR.
     silence_ended_at: Option<Time>,
     /// When each broker process was stopped, by its incarnation.
     stopped_at: BTreeMap<metadata::Uuid, Time>,
@@ -76,7 +79,8 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// `foreign` holds the disks of another cluster, if the history needs them.
+    /// Schedules the faults of `history`. `foreign` holds another cluster's disks, if a fault needs
+    /// them.
     pub fn new(history: &Rc<History>, began: Time, foreign: Option<Backup>) -> Self {
         let mut coming: Vec<_> = history
             .faults
@@ -111,7 +115,8 @@ impl Faults {
         self.coming.is_empty() && self.active.is_empty() && !self.incident.is_open()
     }
 
-    /// Whether the cluster is healthy: every ISR is full, and every broker is unfenced in its current incarnation.
+    /// Whether the cluster is healthy: every ISR is full, and every broker is unfenced in its
+    /// current incarnation.
     pub fn is_whole(&self, image: &ClusterImage, brokers: usize, evidence: &Evidence) -> bool {
         if self.incident.is_open() {
             return false;
@@ -153,7 +158,7 @@ impl Faults {
             }
         }
         self.restart(now, cluster, evidence);
-        // One at a time: ending an operator fault looks at the faults that are still active.
+        // End faults one at a time, because ending an operator fault inspects those still active.
         while let Some(index) = self.active.iter().position(|(until, _)| *until <= now) {
             let (until, trouble) = self.active.remove(index);
             match self.end(&trouble, cluster) {
@@ -161,7 +166,7 @@ impl Faults {
                     self.newest = None;
                     evidence.tell("fault", format!("{trouble}: ended"));
                 }
-                // The process is still shutting down, or blocked on its disk.
+                // Retry later: the process is still shutting down, or blocked on its disk.
                 false => self.active.push((until.max(now) + RETRY, trouble)),
             }
         }
@@ -192,7 +197,8 @@ impl Faults {
             self.newest = Some((what.clone(), now));
             let lasts = lasts_ms * MILLISECOND;
             if self.storage.history.overlap && may_destroy(&what) {
-                // Check first, so that the fault does not mask data loss that a broker has already caused.
+                // Check first, so that the fault does not mask data loss that a broker has already
+                // caused.
                 check_last_copies(&self.storage.history, cluster, evidence);
             }
             let detail = self.begin(&what, now + lasts, cluster, evidence);
@@ -226,21 +232,24 @@ impl Faults {
         evidence.reached.add_fault(&kind_of(what), active.map(kind_of).chain(unrepaired));
     }
 
-    /// Whether the faults justify an ISR shrink: the follower may have lagged for `lag_max`, or may not have reached
-    /// its leader for a session timeout.
+    /// Whether the faults justify an ISR shrink: the follower may have lagged for `lag_max`, or may
+    /// not have reached its leader for a session timeout.
     pub fn explain_leaving(&self, leaver: &Leaver, lag_max: Time) -> bool {
         let Leaver { at, elected_at, broker, incarnation, .. } = *leaver;
         self.bad_disks.contains(&broker)
-            // No controller was available to fence it.
+            // The broker has been down for a session timeout, with no controller available to fence
+            // it.
             || self.stopped_at.get(&incarnation).is_some_and(|since| at >= since + SILENCE_MAX)
             || self.disturbed_since.is_some_and(|since| at >= since + lag_max)
             || self.unheard_since.is_some_and(|since| at >= since + SILENCE_MAX)
-            // The leader requested the shrink during the fault, and the request waited for a controller election.
+            // The leader requested the shrink during the fault, and the request waited for a
+            // controller election.
             || self.silence_ended_at.is_some_and(|end| elected_at <= end + ELECTION_MAX)
                 && at <= elected_at + RECONNECT_MAX
     }
 
-    /// The latest fault and its start time, if it is older than `time` and no fault has ended since.
+    /// The latest fault and its start time, if it is older than `time` and no fault has ended
+    /// since.
     pub fn newest_for(&self, time: Time) -> Option<(&Trouble, Time)> {
         let (trouble, since) = self.newest.as_ref().filter(|_| !self.incident.is_open())?;
         (now() > since + time).then_some((trouble, *since))
@@ -305,11 +314,13 @@ impl Faults {
                 let now = cluster.world.now();
                 let is_recent = logs.any(|it| now < it.last_written + self.checkpoint_interval);
                 if is_only_one && (is_recent || self.bad_disks.contains(&id_of(node))) {
-                    // Above the last checkpoint, corruption looks like a torn write. A full disk prevents checkpoints.
+                    // Skip the fault: above the checkpointed recovery point, corruption looks like
+                    // a torn write, and a full disk prevents checkpoints.
                     return "; nothing corrupted: the recovery point may not be checkpointed"
                         .into();
                 }
-                // Corruption stays undetected until it is read, and the intact replica may be the one that is removed.
+                // Skip the fault if another broker is corrupt too: corruption stays undetected
+                // until it is read, so a reassignment may remove the intact replica.
                 if self.has_reassignments && evidence.damaged.iter().any(|it| *it != id_of(node)) {
                     return "; nothing corrupted: this may become the last intact replica".into();
                 }
@@ -401,7 +412,7 @@ impl Faults {
         String::new()
     }
 
-    /// Returns false if the fault cannot end yet.
+    /// Ends a fault. Returns false if it cannot end yet.
     fn end(&mut self, what: &Trouble, cluster: &mut Cluster) -> bool {
         let layout = cluster.layout.clone();
         let place = |place: &Machine| node_of(*place, &layout);
@@ -447,14 +458,16 @@ impl Faults {
                 if matches!(what, Trouble::BrokenDisk(_) | Trouble::Unreadable { .. }) {
                     self.storage.failed_disks.insert(place(of));
                 }
-                // Slow writes may have advanced the clock of a node that never yields past the end of the fault.
+                // Keep the fault active while the node waits for its disk: slow writes may have
+                // advanced its clock past the end of the fault.
                 return kernel(|it| it.is_busy(place(of))) != Some(true);
             }
         }
         true
     }
 
-    /// Records the incarnation id of a broker that stops. An ISR with it is not full until it has registered again.
+    /// Records the incarnation id of a broker that stops. An ISR with it is not full until it has
+    /// registered again.
     fn stops(&mut self, node: NodeId, cluster: &Cluster) {
         if cluster.layout.broker_nodes().contains(&node) {
             let id = id_of(node);
@@ -477,7 +490,8 @@ impl Faults {
             let at = |trouble| process_of(trouble).map(|it| node_of(it, &cluster.layout));
             let meant = self.active.iter().any(|(_, it)| at(it) == Some(node));
             if cluster.is_outdated(node) && !meant {
-                // The level was finalized between its rollback and its registration.
+                // Kill the server so that it restarts upgraded: a higher feature level was
+                // finalized between its rollback and its registration.
                 cluster.kill(node);
             }
             if !cluster.world.runs(node) && !meant {
@@ -578,7 +592,7 @@ fn concerns(trouble: &Trouble, layout: &Layout) -> bool {
     }
 }
 
-/// Machine numbers wrap around if the cluster has fewer machines than the history names.
+/// The node id of a machine. Machine numbers beyond the cluster's size wrap around.
 fn node_of(place: Machine, layout: &Layout) -> NodeId {
     match place {
         Machine::Broker(number) => (number - 1) % layout.brokers,
@@ -592,7 +606,8 @@ fn replicas(image: &ClusterImage, of: &Partition) -> usize {
     image.partition(&of.topic.as_str().into(), of.index).map_or(0, |it| it.replicas.len())
 }
 
-/// Corrupts a block in the middle of the largest segment in a partition's directory. Returns the location.
+/// Corrupts a block in the middle of the largest segment in a partition's directory. Returns the
+/// location.
 fn damage(world: &mut World, directory: &Path) -> Option<String> {
     let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
     let logs = files.filter(|it| it.extension().is_some_and(|it| it == "log"));

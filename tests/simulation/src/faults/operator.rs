@@ -1,7 +1,8 @@
 //! Injects operator faults, and decides when the simulated operator follows the runbook.
 //!
-//! An operator fault opens an incident. The runbook starts once no fault is active, and its completion closes the
-//! incident. Clients continue throughout, but the cluster does not have to be available until then.
+//! An operator fault opens an incident. The runbook starts once no fault is active, and its
+//! completion closes the incident. Clients continue throughout, but the cluster does not have to be
+//! available until then.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ use crate::system_calls::kernel;
 
 /// How long a server is down when the operator restarts it.
 const RESTART: Time = 100 * MILLISECOND;
-/// How long after the last fault the operator inspects the brokers' logs, if the commands have not helped.
+/// How long after the last fault the operator inspects the brokers' logs, if the commands have not
+/// helped.
 const READS_LOGS_AFTER: Time = 10 * SECOND;
 /// How long the runbook may take while no fault is active.
 const RUNBOOK_TIMEOUT: Time = 120 * SECOND;
@@ -31,7 +33,7 @@ pub(super) struct Incident {
     stage: Stage,
     /// What the operator knows about the incident.
     runbook: Runbook,
-    /// A runbook that `play` has yet to start.
+    /// A recovery runbook that is due, but that the simulated operator has not started yet.
     due: Option<Runbook>,
     last_fault: Time,
     backup: Option<Backup>,
@@ -67,13 +69,14 @@ impl Incident {
         self.stage != Stage::Closed
     }
 
-    /// A partition has lost more than the failure model allows, so the operator may have to act.
+    /// Tells the simulated operator that a partition has lost more than the failure model allows.
     pub(super) fn report_loss(&mut self) {
         self.runbook.records_lost = true;
         self.stage = Stage::Open;
     }
 
-    /// A controller that exits because of a corrupt log gets a new disk, as the runbook says.
+    /// Gives a controller that exited because of a corrupt raft log a new disk, as the runbook
+    /// says.
     pub(super) fn exited(&mut self, node: NodeId, cluster: &Cluster, evidence: &mut Evidence) {
         if self.corrupt.remove(&node) {
             evidence.tell("operator", format!("formatted a new disk for node {}", id_of(node)));
@@ -83,7 +86,7 @@ impl Incident {
 }
 
 impl Faults {
-    /// The commands that the operator starts now, if any.
+    /// Takes the recovery runbook that the simulated operator should start now, if any.
     pub fn take_runbook(&mut self) -> Option<Runbook> {
         self.incident.due.take()
     }
@@ -122,7 +125,8 @@ impl Faults {
         }
     }
 
-    /// A sole replica with a log in both directories stays offline until the operator renames one to a stray.
+    /// If a partition's only replica has a log in both log directories, renames one with a `-stray`
+    /// suffix, as an operator would. The partition is offline until then.
     fn choose_among_two_logs(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
         let image = cluster.metadata.image();
         for partition in image.partitions.values() {
@@ -148,7 +152,8 @@ impl Faults {
             .active
             .iter()
             .any(|(_, it)| matches!(it, Trouble::Operator(it) if is_temporary(*it)));
-        // One broker at a time loses data, so every committed record has a copy on another one.
+        // Let only one broker at a time lose data, so that every committed record survives on
+        // another.
         let is_second_loss =
             self.lossy && broker_of(fault).is_some() && !self.storage.history.overlap;
         !is_displaced && !is_second_loss && self.incident.stage != Stage::Repairing
@@ -210,7 +215,8 @@ impl Faults {
             }
             None => {
                 cluster.metadata.set_tampered(true);
-                // A mode switch can move the metadata onto the temporary disks, which are then taken away.
+                // Even a temporary fault can lose metadata: a mode switch may move it onto the
+                // temporary disks.
                 let is_lost = is_permanent || cluster.other_mode().is_some();
                 runbook.metadata_lost |= is_lost;
                 evidence.store_tampered = true;
@@ -263,7 +269,8 @@ impl Faults {
                 let chroot = cluster.chroot().ok_or("the cluster is in raft mode")?;
                 let topic = self.incident.last_topic.as_ref().ok_or("there is no topic")?;
                 cluster.delete_znodes(&format!("{chroot}/brokers/topics/{topic}"));
-                // Only a controller that loads the tree sees the edit.
+                // Restart the controllers, which notice the deleted znodes only when they load the
+                // tree.
                 self.kill_until(&servers_of(Disks::Controllers, cluster)?, soon, cluster);
             }
             OperatorFault::MissingDirectory { number, on } => {
@@ -330,7 +337,8 @@ impl Faults {
         Ok(())
     }
 
-    /// Kills servers and keeps them down until `until`, or until an active fault of theirs ends if that is later.
+    /// Kills servers and keeps them down until `until`, or until an active fault of theirs ends if
+    /// that is later.
     pub(super) fn kill_until(&mut self, servers: &[Machine], until: Time, cluster: &mut Cluster) {
         for server in servers {
             let node = node_of(*server, &cluster.layout);
@@ -348,8 +356,8 @@ impl Faults {
     }
 }
 
-/// Whether a broker may lead a partition again whose followers have not learned its high watermark. Without unclean
-/// recovery they would truncate the records in between, as in Kafka.
+/// Whether a broker may lead a partition again whose followers have not learned its high watermark.
+/// Without unclean recovery they would truncate the records in between, as in Kafka.
 fn is_only_witness(node: NodeId, cluster: &Cluster) -> bool {
     let image = cluster.metadata.image();
     let others = || cluster.layout.broker_nodes().filter(|it| *it != node);
@@ -372,7 +380,7 @@ fn is_temporary(fault: OperatorFault) -> bool {
     )
 }
 
-/// The broker whose data a fault affects. None: it affects the metadata.
+/// The broker whose data a fault affects, or `None` if the fault affects the metadata.
 fn broker_of(fault: OperatorFault) -> Option<Machine> {
     match fault {
         OperatorFault::Replace { disks: Disks::Of(on), .. }

@@ -1,5 +1,5 @@
-//! Injects the storage faults that may exceed the failure model, and tells the checker which partitions lose their
-//! durability guarantee.
+//! Injects the storage faults that may exceed the failure model, and tells the checker which
+//! partitions lose their durability guarantee.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -16,11 +16,12 @@ use crate::kernel::{MILLISECOND, NodeId, PowerCutTrigger, SECOND, Time, used_byt
 use crate::logs;
 use crate::system_calls::kernel;
 
-/// How long a power cut trigger stays armed.
+/// How long a scheduled power cut waits for the broker activity that triggers it.
 pub(super) const TRIGGER_WINDOW: Time = 2 * SECOND;
 /// The scrubber must get every corrupt batch repaired within this time after the last fault.
 const SCRUB_MAX: Time = 15 * SECOND;
-/// When the operator restarts a broker whose disk works again, if the cluster still needs that disk.
+/// When the operator restarts a broker whose disk works again, if the cluster still needs that
+/// disk.
 const RESTART_AFTER: Time = 3 * SECOND;
 
 #[derive(Default)]
@@ -30,10 +31,11 @@ pub(super) struct Storage {
     corruption: Corruption,
     /// The armed power cut triggers: the node, and its downtime once the trigger fires.
     armed: Vec<(NodeId, Time)>,
-    /// Whether a fault has destroyed data since the last review.
+    /// Whether a fault has destroyed data since the last call of `review_losses`.
     has_destroyed: bool,
-    /// The partitions, as `TOPIC-INDEX`, that had an unclean election at feature level 1. Nothing
-    /// stores it, so a follower that returns after a controller failover needs the operator.
+    /// The partitions, as `TOPIC-INDEX`, that had an unclean election at feature level 1. That
+    /// level does not persist the fact, so a follower that returns after a controller failover
+    /// halts until the operator acts.
     unproven_elections: BTreeSet<String>,
     /// The brokers that have had I/O errors. They may run without one of their log directories.
     pub(super) failed_disks: BTreeSet<NodeId>,
@@ -63,7 +65,7 @@ impl Storage {
 }
 
 impl Faults {
-    /// Returns details for the event log, or the reason why the fault is skipped.
+    /// Starts a storage fault. Returns details for the event log, or the reason why it is skipped.
     pub(super) fn begin_storage_fault(
         &mut self,
         what: &Trouble,
@@ -83,7 +85,8 @@ impl Faults {
             Trouble::Corrupt { of, on } => {
                 let node = node_of(*on, &cluster.layout);
                 let corrupted = self.storage.corruption.inject(cluster, of, node);
-                // The batch may have been the proof that compaction has removed another one.
+                // Count this as data loss: the batch may have been the proof that compaction
+                // removed another.
                 self.storage.has_destroyed |= corrupted.is_some();
                 self.bad_disks.insert(id_of(node));
                 return Ok(format!("; {}", corrupted.ok_or("no flushed batch has another copy")?));
@@ -136,8 +139,8 @@ impl Faults {
         }
     }
 
-    /// Suspends the guarantee of partitions that have lost more than the failure model allows, and opens an incident
-    /// for the operator.
+    /// Suspends the durability checks of partitions that have lost more than the failure model
+    /// allows, and alerts the simulated operator.
     pub(super) fn review_losses(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
         let Storage { history, losses, corruption, has_destroyed, unproven_elections, .. } =
             &mut self.storage;
@@ -195,8 +198,8 @@ impl Faults {
         }
     }
 
-    /// A failed log directory stays offline until its broker restarts. The operator does that if the directory may have
-    /// the last copy of a partition or of a batch.
+    /// Restarts brokers whose failed log directory works again and may have the last copy of a
+    /// partition or batch. The directory stays offline until such a restart.
     pub(super) fn restart_repaired_brokers(
         &mut self,
         cluster: &mut Cluster,

@@ -1,4 +1,5 @@
-//! Clients that run many requests in one step: transactional producers, polling consumers and group members.
+//! Clients that run many requests in one step: transactional producers, polling consumers and group
+//! members.
 
 use kafka::ApiKey;
 
@@ -6,10 +7,10 @@ use super::{History, Machine, Operation, Partition};
 
 pub const REPLICA_SELECTOR: &str = "replica.selector.class";
 
-/// A producer that runs transactions one after the other. It draws the details of each from the history's seed.
+/// A producer that runs transactions one after the other, with seeded random details.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactionalProducer {
-    /// The transactional id, and the group id of the offsets.
+    /// The transactional id, which is also the group id of the producer's offset commits.
     pub id: String,
     /// `transaction.version`: 2 for the protocol of KIP-890, less for the classic one.
     pub version: i16,
@@ -43,7 +44,7 @@ pub struct Member {
     pub stay_ms: u64,
 }
 
-/// All but the first use the consumer protocol of KIP-848.
+/// The type of a group member. All but `Classic` use the consumer protocol of KIP-848.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberKind {
     Classic,
@@ -64,20 +65,23 @@ impl MemberKind {
 }
 
 impl Member {
-    /// Also the rebalance timeout. A history must configure it for the consumer protocol.
+    /// A member's session and rebalance timeout. For KIP-848 groups, the scenario must also set it
+    /// on the brokers.
     pub const SESSION_MS: u64 = 6_000;
     pub const HEARTBEAT_MS: u64 = 300;
 }
 
-/// The next `count` connections that carry a certain message deliver nothing in that direction until the fault ends.
+/// A fault that stalls the next `count` connections that carry a given API, in one direction, until
+/// the fault ends.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct DelayedConnections {
     pub count: u32,
-    /// `Fetch`, and responses to `AddPartitionsToTxn`, match only between brokers.
+    /// The API to delay. `Fetch`, and responses to `AddPartitionsToTxn`, match only between
+    /// brokers.
     pub api: ApiKey,
     /// Whether the response is delayed instead of the request.
     pub responses: bool,
-    /// The broker that serves the request. None: any.
+    /// The broker that serves the request, or `None` for any broker.
     pub on: Option<Machine>,
 }
 

@@ -1,4 +1,4 @@
-//! Defects that a history can trigger in its own process, to test the runner's limits.
+//! Deliberate failures of the simulation process itself, which test the runner's resource limits.
 
 use std::hint::black_box;
 use std::sync::Mutex;

@@ -4,7 +4,8 @@ use super::generate::Draw;
 use super::situations::add_fault;
 use super::{History, Machine, Operation, Trouble};
 
-/// Even the minimum `offsets.retention.minutes` elapses only if a clock jumps.
+/// The wall clock jump that expires committed offsets. Runs are shorter than even the minimum
+/// `offsets.retention.minutes`.
 const JUMP_MS: i64 = 90_000;
 
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
@@ -13,7 +14,7 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     history.set("transactional.id.expiration.ms", draw.between(50, 2_000));
     let interval_ms = draw.between(100, 1_000);
     history.set("transaction.remove.expired.transaction.cleanup.interval.ms", interval_ms);
-    // A consume-transform-produce loop whose offset expires reads its input again.
+    // Do not expire offsets under a consume-transform-produce loop: it would read its input again.
     if history.operations().any(|it| matches!(it, Operation::Transact(it) if it.input.is_some())) {
         return;
     }

@@ -41,7 +41,7 @@ impl Family {
         Self::Healing,
     ];
 
-    /// The mutants that its seeds must detect.
+    /// The mutants (deliberate bugs) that this family's seeds must detect.
     pub fn mutants(self) -> &'static [Mutant] {
         match self {
             Self::Roll => &[Mutant::TrustCompactedGap],
@@ -65,7 +65,7 @@ impl Family {
         Self::value_variants().iter().copied().find(|it| it.mutants().contains(&mutant))
     }
 
-    /// A history has reached the family if it has one of these events, whatever generated it.
+    /// The coverage events of this family. Any run with one of them counts as covering the family.
     pub fn events(self) -> &'static [&'static str] {
         match self {
             Self::Roll => &["segment-gap"],

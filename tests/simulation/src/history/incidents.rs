@@ -1,7 +1,8 @@
 //! Generates operator faults.
 //!
-//! Stale data only does harm if something changed after it was copied. So every incident has the same outline:
-//! a backup, then changes (new records, a smaller ISR, a new topic), then the fault, often with restarts around it.
+//! Stale data only does harm if something changed after it was copied. So every incident has the
+//! same outline: a backup, then changes (new records, a smaller ISR, a new topic), then the fault,
+//! often with restarts around it.
 
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, once, step, wait};
@@ -13,7 +14,7 @@ use super::{
 const TOPIC: &str = "o";
 /// A topic that is created after the backup.
 const NEW_TOPIC: &str = "n";
-/// Long enough for a recovery that times out on every broker.
+/// How long brokers stay down, so that a metadata recovery times out on every one of them.
 const STALE_RECOVERY_MS: u64 = 18_000;
 const CONTENTS: [Contents; 5] =
     [Contents::Empty, Contents::Empty, Contents::Backup, Contents::Backup, Contents::Foreign];
@@ -24,11 +25,11 @@ struct Incident<'a> {
     backup_ms: u64,
     at_ms: u64,
     lasts_ms: u64,
-    /// In random order.
+    /// The cluster's brokers, in random order.
     brokers: Vec<Machine>,
 }
 
-/// Adds one incident to a history.
+/// Adds an operator fault to `history`, with the backup and the changes that precede it.
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
     let backup_ms = draw.between(200, 2_000);
     let at_ms = backup_ms + draw.between(800, 1_500);
@@ -95,7 +96,8 @@ impl Incident<'_> {
             Disks::Controllers,
             Disks::Ensemble,
         ]);
-        // Without a switch, a raft cluster has no ensemble.
+        // Target the active metadata store instead: a raft cluster that never switches has no
+        // ensemble.
         let disks =
             if disks == Disks::Ensemble && !self.history.switches() { Disks::Store } else { disks };
         let with = *self.draw.one_of(&CONTENTS);
@@ -116,7 +118,8 @@ impl Incident<'_> {
         self.restart_brokers();
     }
 
-    /// One controller misses the changes and another one loses them. The third one restarts last.
+    /// Corrupts the metadata store: one controller misses the changes since the backup, another
+    /// loses them, and the third restarts last.
     fn corrupt_store(&mut self) {
         let controllers = self.three_controllers();
         let end_ms = self.at_ms + self.lasts_ms;
@@ -128,7 +131,8 @@ impl Incident<'_> {
         self.restart_brokers();
     }
 
-    /// One or two of three controllers lose their disks. A survivor may have missed the changes since the backup.
+    /// One or two of three controllers lose their disks. A survivor may have missed the changes
+    /// since the backup.
     fn lose_controllers(&mut self) {
         let controllers = self.three_controllers();
         if self.draw.one_in(2) {
@@ -143,7 +147,7 @@ impl Incident<'_> {
         self.restart_brokers_or_recover_early();
     }
 
-    /// In half of the cases the broker is the last member of the ISR.
+    /// Replaces or removes a broker's disk. In half of the cases the broker is the last ISR member.
     fn lose_broker_disk(&mut self) {
         let on = self.brokers[0];
         if self.draw.one_in(2) {
@@ -160,7 +164,8 @@ impl Incident<'_> {
             _ => OperatorFault::MissingDirectory { number: self.draw.between(1, 2) as usize, on },
         };
         self.fault(self.at_ms, self.lasts_ms, fault);
-        // Otherwise followers would hardly ever have to halt.
+        // Sometimes disable unclean recovery. With it, followers hardly ever have to halt to keep
+        // committed records.
         if self.draw.one_in(3) {
             self.history.settings.push(Setting {
                 key: "janus.unclean.recovery.timeout.ms".into(),
@@ -186,7 +191,8 @@ impl Incident<'_> {
         }
     }
 
-    /// Only the backup survives until the recovery is complete. Its ISRs contain one broker, which misses the changes.
+    /// Forces a metadata recovery from the backup, while all brokers are down. The backup's ISRs
+    /// contain one broker, which misses the later changes.
     fn recover_from_stale_copy(&mut self) {
         let end_ms = self.at_ms + self.lasts_ms;
         let late_ms = end_ms + STALE_RECOVERY_MS;
@@ -213,7 +219,8 @@ impl Incident<'_> {
         self.fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
-    /// The brokers with the latest metadata may restart at any step of an early recovery.
+    /// Restarts brokers, or sometimes starts a metadata recovery while those with the latest
+    /// metadata are down. They may return at any step of it.
     fn restart_brokers_or_recover_early(&mut self) {
         if !self.draw.one_in(4) {
             return self.restart_brokers();
@@ -228,7 +235,7 @@ impl Incident<'_> {
         self.fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
-    /// Restarts up to three brokers. The first one may miss the changes.
+    /// Restarts up to three brokers. The first one may miss the changes made since the backup.
     fn restart_brokers(&mut self) {
         for index in 0..self.draw.below(4) as usize {
             let is_stale = index == 0 && self.draw.one_in(2);
@@ -245,7 +252,7 @@ impl Incident<'_> {
         }
     }
 
-    /// In random order.
+    /// Returns three controllers, in random order.
     fn three_controllers(&mut self) -> Vec<Machine> {
         self.history.controllers = 3;
         self.draw.some_of(&[1, 2, 3].map(Machine::Controller), 3)

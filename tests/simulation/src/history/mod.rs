@@ -1,8 +1,8 @@
 //! A history as data: a cluster, its clients' operations, and a fault schedule.
 //!
-//! A history is generated from a seed (`generate`) or parsed from a file (`text`). Its execution is deterministic, down
-//! to each packet. Failed histories are kept as files, because a later generator would produce different ones from the
-//! same seeds.
+//! A history is generated from a seed (`generate`) or parsed from a file (`text`). Its execution is
+//! deterministic, down to each packet. Failed histories are kept as files, because a later
+//! generator would produce different ones from the same seeds.
 
 mod application_text;
 mod applications;
@@ -66,7 +66,8 @@ pub struct Setting {
 pub struct Topic {
     pub name: String,
     pub partitions: i32,
-    /// The replicas of partition 0, initial leader first. The list is rotated by one for each further partition.
+    /// The replicas of partition 0, initial leader first. The list is rotated by one for each
+    /// further partition.
     pub replicas: Vec<i32>,
     pub settings: Vec<Setting>,
 }
@@ -196,7 +197,7 @@ pub enum Operation {
     /// Requests the latest feature level once. The cluster may reject the request.
     Finalize,
     Plant(Defect),
-    /// Waits until the given time since the start of the history.
+    /// Waits until the given time since the start of the scenario.
     Wait {
         until_ms: u64,
     },
@@ -206,7 +207,7 @@ pub enum Operation {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Stream {
     pub to: Partition,
-    /// How many keys it updates and deletes at random. 0: its records have no key.
+    /// How many keys the producer updates and deletes at random. With 0, its records have no key.
     pub keys: u32,
     pub pause_ms: u64,
     /// If above 1, a new idempotent producer sends this many batches before it retries any.
@@ -216,7 +217,8 @@ pub struct Stream {
 /// A fault with a start time and a duration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
-    /// The time since the start of the history. The fault is delayed until the failure model allows it.
+    /// The start time, relative to the scenario's start. The fault is delayed until the failure
+    /// model allows it.
     pub at_ms: u64,
     pub lasts_ms: u64,
     pub what: Trouble,
@@ -226,12 +228,12 @@ pub struct Fault {
 pub enum Trouble {
     /// `kill -9`. The process restarts when the fault ends.
     Kill(Machine),
-    /// SIGTERM.
+    /// A graceful shutdown with SIGTERM.
     Terminate(Machine),
     /// A power failure, which loses unsynced data.
     PowerCut(Machine),
-    /// Cuts the power a given number of disk operations after the activity next starts. Has no effect if the broker
-    /// does not start the activity soon.
+    /// Cuts the power a given number of disk operations after the activity next starts. Has no
+    /// effect if the broker does not start the activity soon.
     PowerCutDuring {
         activity: Activity,
         changes: u32,
@@ -242,7 +244,7 @@ pub enum Trouble {
         of: Partition,
         on: Machine,
     },
-    /// The disk of a log directory has space for its contents and this percentage more.
+    /// Limits a log directory's capacity to its current contents plus `free_percent`.
     DiskSize {
         number: usize,
         on: Machine,
@@ -250,7 +252,7 @@ pub enum Trouble {
     },
     /// Waits until the cluster has recovered. Later faults keep their timing relative to this one.
     Settle,
-    /// SIGSTOP and SIGCONT.
+    /// Pauses the process with SIGSTOP, and resumes it when the fault ends.
     Freeze(Machine),
     /// A one-way network partition between two machines.
     Cut {
@@ -281,7 +283,7 @@ pub enum Trouble {
         of: Machine,
         room_bytes: u64,
     },
-    /// Writes fail.
+    /// Every write to the machine's disk fails.
     BrokenDisk(Machine),
     /// Each write and each sync takes this time.
     SlowDisk {
@@ -298,11 +300,13 @@ pub enum Trouble {
         of: Partition,
         on: Machine,
     },
-    /// New connections from servers to either machine reach the other one, as with stale DNS records.
+    /// New connections from servers to either machine reach the other one, as with stale DNS
+    /// records.
     SwapAddresses(Machine, Machine),
     /// A graceful shutdown. The server restarts with support for the latest feature level.
     Upgrade(Machine),
-    /// A graceful shutdown. The server restarts capped at [`History::level`], unless a higher level is finalized.
+    /// A graceful shutdown. The server restarts capped at [`History::level`], unless a higher level
+    /// is finalized.
     Downgrade(Machine),
     Operator(OperatorFault),
 }
@@ -316,12 +320,12 @@ pub enum OperatorFault {
     Replace { disks: Disks, with: Contents },
     /// Restarts the servers on other data, and on their own data when the fault ends.
     Exchange { disks: Disks, with: Contents },
-    /// Restarts the controllers with a mistyped chroot, and with the correct one when the fault ends. Without a
-    /// configured ensemble, exchanges the store for an empty one.
+    /// Restarts the controllers with a mistyped chroot, and with the correct one when the fault
+    /// ends. Without a configured ensemble, exchanges the store for an empty one.
     WrongChroot,
     /// Kills a controller, whose raft log silently loses every entry written since the backup.
     CorruptLog(Machine),
-    /// Deletes the znodes of the last topic in the history.
+    /// Deletes the znodes of the last of [`History::topics`].
     DeleteZnodes,
     /// Restarts a broker without one of its two log directories, and with both when the fault ends.
     MissingDirectory { number: usize, on: Machine },
@@ -334,7 +338,7 @@ pub enum OperatorFault {
 /// The disks that an [`OperatorFault`] affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disks {
-    /// Those of the ensemble or of all controllers, whichever holds the metadata at that time.
+    /// The disks of the ZooKeeper ensemble or of all controllers, whichever holds the metadata.
     Store,
     Ensemble,
     Controllers,
@@ -352,13 +356,13 @@ pub enum Contents {
     Foreign,
 }
 
-/// A machine. Numbers begin with 1.
+/// A simulated machine, identified by its role and a number that starts at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Machine {
     Broker(usize),
     Controller(usize),
-    /// A server that the controllers depend on, such as a ZooKeeper server. A fault has no effect if the server does
-    /// not exist.
+    /// A server that the controllers depend on, such as a ZooKeeper server. A fault has no effect
+    /// if the server does not exist.
     Server(usize),
     Clients,
 }

@@ -1,8 +1,8 @@
 //! Targeted scenarios: coordinated operations and faults on a dedicated topic.
 //!
-//! Independently generated steps and faults rarely produce a difficult interleaving, such as a topic that is recreated
-//! while its old checkpoints still exist, or a clock jump while a group has members. Each function here builds one such
-//! scenario, and randomizes the remaining details.
+//! Independently generated steps and faults rarely produce a difficult interleaving, such as a
+//! topic that is recreated while its old checkpoints still exist, or a clock jump while a group has
+//! members. Each function here builds one such scenario, and randomizes the remaining details.
 
 use super::generate::{Draw, KEYS, setting};
 use super::{
@@ -39,7 +39,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     situation(draw, history);
 }
 
-/// A topic is deleted and recreated. The new topic must inherit neither committed offsets nor the brokers' checkpoints.
+/// A topic is deleted and recreated. The new topic must inherit neither committed offsets nor the
+/// brokers' checkpoints.
 fn created_again(draw: &mut Draw, history: &mut History) {
     let again_ms = draw.between(2_000, 4_000);
     let kind = draw.below(3);
@@ -62,8 +63,8 @@ fn created_again(draw: &mut Draw, history: &mut History) {
             add_fault(history, again_ms + draw.between(50, 300), 500, kill);
         }
     } else if hangs {
-        // A group coordinator learns of the deletion and the creation together, or takes over just then. Clients
-        // contact broker 1 first.
+        // Freeze a group coordinator so that it learns of the deletion and the creation together,
+        // or takes over just then. Spare broker 1, which clients contact first.
         let others = draw.some_of(&BROKERS[1..], 2);
         let (frozen, other) = (Machine::Broker(others[0]), Machine::Broker(others[1]));
         add_fault(history, again_ms - 500, 1_500, Trouble::Freeze(frozen));
@@ -109,8 +110,8 @@ fn alone_in_sync(draw: &mut Draw, history: &mut History) {
     add_client(history, producer, steps);
 }
 
-/// A partition is idle for longer than the maximum follower lag. Then a client produces while a follower stalls
-/// briefly.
+/// A partition is idle for longer than the maximum follower lag. Then a client produces while a
+/// follower stalls briefly.
 fn woken_from_rest(draw: &mut Draw, history: &mut History) {
     let lag_ms = draw.between(2_000, 4_000);
     history.set("replica.lag.time.max.ms", lag_ms);
@@ -156,8 +157,8 @@ fn isolated_leader(draw: &mut Draw, history: &mut History) {
     add_client(history, Producer::Idempotent, steps);
 }
 
-/// A leader is partitioned from the controllers and replaced, but clients still produce to it. If it was the only ISR
-/// member, an out-of-sync replica takes over.
+/// A leader is partitioned from the controllers and replaced, but clients still produce to it. If
+/// it was the only ISR member, an out-of-sync replica takes over.
 fn replaced_unheard(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 1, &[]);
     let brokers = replicas(history);
@@ -195,8 +196,9 @@ fn deaf_broker(draw: &mut Draw, history: &mut History) {
     add_client(history, Producer::Once, vec![step(produce(0, 1, 100, None), 5, 2_000)]);
 }
 
-/// The clocks of all machines jump while groups have members. There are several members, because a coordinator that
-/// relied on the wall clock would evict one when it handles a request from another.
+/// The clocks of all machines jump while groups have members. There are several members, because a
+/// coordinator that relied on the wall clock would evict one when it handles a request from
+/// another.
 fn members_and_clocks(draw: &mut Draw, history: &mut History) {
     for _ in 0..draw.between(2, 4) {
         let stay_ms = draw.between(4_000, 7_000);
@@ -212,8 +214,8 @@ fn members_and_clocks(draw: &mut Draw, history: &mut History) {
     }
 }
 
-/// A leader dies while one of its followers hangs, and clients request the end offset. The next leader does not know
-/// the high watermark yet.
+/// A leader dies while one of its followers hangs, and clients request the end offset. The next
+/// leader does not know the high watermark yet.
 fn end_of_a_new_leader(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 1, &[]);
     let brokers = replicas(history);
@@ -227,14 +229,14 @@ fn end_of_a_new_leader(draw: &mut Draw, history: &mut History) {
     add_client(history, Producer::Once, vec![ask]);
 }
 
-/// A controller deletes a topic and loses power before it reports the result, so the deletion is retried. Meanwhile,
-/// another client has recreated the topic.
+/// A controller deletes a topic and loses power before it reports the result, so the deletion is
+/// retried. Meanwhile, another client has recreated the topic.
 fn deleted_when_a_controller_dies(draw: &mut Draw, history: &mut History) {
     history.controllers = 1;
     add_topic(draw, history, 1, &[]);
     let at_ms = draw.between(500, 3_000);
     let controller = Machine::Controller(1);
-    // Clients contact this broker first.
+    // Drop the controller's responses to broker 1, which clients contact first.
     let unheard = Trouble::Cut { from: controller, to: Machine::Broker(1) };
     add_fault(history, at_ms - 20, 300, unheard);
     add_fault(history, at_ms + draw.between(12, 40), 100, Trouble::PowerCut(controller));
@@ -245,7 +247,8 @@ fn deleted_when_a_controller_dies(draw: &mut Draw, history: &mut History) {
     add_client(history, Producer::Once, create);
 }
 
-/// The only replica of a partition has a corrupt block. It may return an error, but must not serve wrong records.
+/// The only replica of a partition has a corrupt block. It may return an error, but must not serve
+/// wrong records.
 fn damaged_only_replica(draw: &mut Draw, history: &mut History) {
     let settings = [("min.insync.replicas", "1"), ("flush.messages", "1"), ("segment.ms", "100")];
     let settings = settings.map(|(key, value)| (key, value.to_owned()));
@@ -263,8 +266,8 @@ fn damaged_only_replica(draw: &mut Draw, history: &mut History) {
     add_fault(history, draw.between(2_000, 3_000), 300, Trouble::Damage { of: partition(0), on });
 }
 
-/// The only replica of a partition is unreadable when its broker starts, and readable at the next start. The broker
-/// must not begin with an empty log in between.
+/// The only replica of a partition is unreadable when its broker starts, and readable at the next
+/// start. The broker must not begin with an empty log in between.
 fn unreadable_only_replica(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 1, &[("min.insync.replicas", "1".to_owned())]);
     let broker = *draw.one_of(&BROKERS);
@@ -279,7 +282,8 @@ fn unreadable_only_replica(draw: &mut Draw, history: &mut History) {
     add_fault(history, at_ms + 1_500, 200, Trouble::Kill(on));
 }
 
-/// A replica of a compacted partition loses records to a corrupt block, and fetches them again uncompacted.
+/// A replica of a compacted partition loses records to a corrupt block, and fetches them again
+/// uncompacted.
 fn compacted_after_damage(draw: &mut Draw, history: &mut History) {
     let settings = compaction(draw);
     add_topic(draw, history, 1, &settings);
@@ -296,7 +300,8 @@ fn compacted_after_damage(draw: &mut Draw, history: &mut History) {
     add_fault(history, draw.between(500, 2_500), 100, Trouble::Damage { of: partition(0), on });
 }
 
-/// A broker returns to many idle partitions. In each, it lags by more than fits into one fetch response.
+/// A broker returns to many idle partitions. In each, it lags by more than fits into one fetch
+/// response.
 fn backlog_of_many_partitions(draw: &mut Draw, history: &mut History) {
     let response_bytes = draw.between(10_000, 40_000);
     history.set("replica.fetch.response.max.bytes", response_bytes);
@@ -312,7 +317,8 @@ fn backlog_of_many_partitions(draw: &mut Draw, history: &mut History) {
     add_fault(history, 200, 1_500, Trouble::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
 }
 
-/// Successive leaders die while a producer keeps writing, and retries some records on the next leader.
+/// Successive leaders die while a producer keeps writing, and retries some records on the next
+/// leader.
 fn leaders_die_in_turn(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 1, &[]);
     let write = step(produce(0, 1, 100, None), 400, draw.below(3));

@@ -1,7 +1,7 @@
 //! Generates clusters of any size and replication, with disk faults that overlap freely.
 //!
-//! No combination is excluded. Each seed selects its own settings and a few kinds of faults, within the focus of its
-//! family, and the checker determines which guarantees remain (`faults/losses`).
+//! No combination is excluded. Each seed selects its own settings and a few kinds of faults, within
+//! the focus of its family, and the checker determines which guarantees remain (`faults/losses`).
 
 use super::generate::{Draw, setting};
 use super::situations::{add_client, add_fault, once, step, wait};
@@ -35,13 +35,14 @@ enum Kind {
     RestoredDisk,
     /// One replica is down, and the others fail just as it returns.
     Alternation,
-    /// After an alternation, the partition moves away from the failed replicas, and later back.
+    /// After an `Alternation` fault, the partition is reassigned away from the failed replicas and
+    /// back.
     Stray,
-    /// A broker is down for longer than the healing delay.
+    /// A broker is down for long enough that the controller reassigns its replicas.
     Absence,
 }
 
-/// The kinds that can lose data are more likely.
+/// The fault kinds to draw from. Those that can lose data are repeated, to make them more likely.
 const KINDS: [Kind; 20] = [
     Kind::Kill,
     Kind::CrashLoop,
@@ -65,7 +66,7 @@ const KINDS: [Kind; 20] = [
     Kind::RestoredDisk,
 ];
 
-/// The kinds that make a broker or its data unavailable.
+/// The fault kinds that make a broker or its data unavailable.
 const OUTAGES: [Kind; 7] = [
     Kind::Kill,
     Kind::CrashLoop,
@@ -76,10 +77,10 @@ const OUTAGES: [Kind; 7] = [
     Kind::LostDisk,
 ];
 
-/// The parameters that a family fixes or biases. All others are random, as in any history.
+/// The generator parameters that a fault `Family` fixes or biases. All others are random.
 #[derive(Clone, Copy)]
 struct Focus {
-    /// Every history has these faults, and may have one more kind.
+    /// The fault kinds in every scenario of the family. A scenario may have one more kind.
     kinds: &'static [Kind],
     brokers: &'static [usize],
     replication_factors: &'static [usize],
@@ -339,7 +340,8 @@ impl Generator<'_> {
             }
             Kind::Terminate => Trouble::Terminate(on),
             Kind::PowerCut => Trouble::PowerCut(on),
-            // The rolled segment is synced a few disk operations after the roll.
+            // Cut the power within a few disk operations of the roll, before the rolled segment is
+            // synced.
             Kind::PowerCutDuring if self.family == Some(Family::Roll) => Trouble::PowerCutDuring {
                 activity: Activity::Roll,
                 changes: draw.below(4) as u32,
@@ -402,7 +404,8 @@ impl Generator<'_> {
             Kind::DiskSize => Trouble::DiskSize { number, on, free_percent: draw.below(60) },
             Kind::LostDirectory => {
                 lasts_ms += draw.below(5_000);
-                // Disks that are over half full are normal.
+                // Sometimes limit the remaining directory's space too: real disks are often over
+                // half full.
                 if draw.one_in(2) {
                     let free_percent = draw.between(5, 150);
                     let size = Trouble::DiskSize { number: 3 - number, on, free_percent };

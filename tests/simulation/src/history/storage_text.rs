@@ -53,7 +53,7 @@ impl Words<'_> {
         Ok(Trouble::PowerCutDuring { activity, changes, on: self.after("on")? })
     }
 
-    /// Reads `N on broker-N`.
+    /// Parses `N on broker-N`: a log directory number and its broker.
     pub(super) fn directory(&mut self) -> Result<(usize, Machine), String> {
         match (self.read()?, self.after("on")?) {
             (number @ 1..=2, on @ Machine::Broker(_)) => Ok((number, on)),

@@ -1,4 +1,5 @@
-//! Generates mode switches, with concurrent metadata changes and server failures between any two steps.
+//! Generates mode switches, with concurrent metadata changes and server failures between any two
+//! steps.
 
 use super::generate::{Draw, setting};
 use super::{
@@ -33,8 +34,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     }
 }
 
-/// Adds a client that alters a topic during each switch, because the old store's last commits are those that the new
-/// store could miss.
+/// Adds a client that alters a topic during each switch, because the old store's last commits are
+/// those that the new store could miss.
 fn add_decisions(draw: &mut Draw, history: &mut History, begins_ms: &[u64]) {
     let (topic, replicas) = (TOPIC.to_owned(), (1..=history.brokers.min(3) as i32).collect());
     let new = Topic { name: topic.clone(), partitions: 1, replicas, settings: Vec::new() };

@@ -228,7 +228,7 @@ impl Display for Kind {
     }
 }
 
-/// Reads what [`Display`] writes. The error names the line.
+/// Parses a [`History`] in the format that [`Display`] writes. The error names the line.
 pub fn parse(text: &str) -> Result<History, String> {
     let mut history = History { brokers: DEFAULT_BROKERS, controllers: 1, ..History::default() };
     for (number, line) in text.lines().enumerate() {
@@ -295,7 +295,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
     words.0.next().map_or(Ok(()), |more| Err(format!("unexpected argument {more}")))
 }
 
-/// The rest of a line.
+/// The words of a line that are not parsed yet.
 pub(super) struct Words<'a>(SplitWhitespace<'a>);
 
 impl<'a> Words<'a> {

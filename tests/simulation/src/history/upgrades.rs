@@ -1,10 +1,11 @@
-//! Generates clusters at an older feature level, with rolling upgrades, rollbacks and attempts to finalize.
+//! Generates clusters at an older feature level, with rolling upgrades, rollbacks and attempts to
+//! finalize.
 
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, step, wait};
 use super::{History, Machine, Operation, Producer, Trouble};
 
-/// Caps every server at an older level. Half of these clusters are never upgraded.
+/// Limits every server to an older feature level. Half of these clusters are never upgraded.
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
     history.level = Some(*draw.one_of(&[1, 1, 3]));
     if draw.one_in(2) {
@@ -24,7 +25,7 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
         add_fault(history, at_ms, draw.between(20, 300), Trouble::Downgrade(server));
         add_fault(history, at_ms + draw.between(500, 1_200), 50, Trouble::Upgrade(server));
     }
-    // The first attempts overlap the last restart.
+    // Finalize repeatedly, starting early enough to race with the last server restart.
     let steps = vec![wait(at_ms + draw.below(400)), step(Operation::Finalize, 6, 250)];
     add_client(history, Producer::Once, steps);
 }

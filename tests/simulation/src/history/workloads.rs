@@ -1,4 +1,5 @@
-//! Generates transactions, consumer groups and follower reads, with the faults that are hardest for them.
+//! Generates transactions, consumer groups and follower reads, with the faults that are hardest for
+//! them.
 
 use kafka::ApiKey;
 
@@ -12,7 +13,8 @@ use super::{
 /// Transactional producers are active for about this long if nothing fails.
 const ACTIVE_MS: u64 = 2_000;
 
-/// Adds at most one workload. It replaces some of the first `random_clients` clients, to keep the history short.
+/// Adds at most one workload. It replaces some of the first `random_clients` clients, to keep the
+/// history short.
 pub(super) fn add(draw: &mut Draw, history: &mut History, random_clients: usize) {
     let add_workload = match draw.below(16) {
         0..4 => transactions,
@@ -67,19 +69,22 @@ fn output_settings(draw: &mut Draw, history: &mut History) -> Vec<Setting> {
             settings.push(setting("cleanup.policy", "compact"));
             settings.push(setting("min.cleanable.dirty.ratio", "0.01"));
             settings.push(setting("delete.retention.ms", draw.below(200)));
-            // A marker is removed by the third compaction at the earliest.
+            // Run the cleaner often: it takes at least three compactions to remove a transaction
+            // marker.
             history.set("log.cleaner.backoff.ms", draw.between(100, 300));
         }
     }
     settings
 }
 
-/// One in three producers gets a second instance with the same transactional id.
+/// Adds a transactional producer. One in three gets a second instance with the same transactional
+/// id.
 fn add_producer(draw: &mut Draw, history: &mut History, id: &str, mut to: Vec<Partition>) {
     let version = draw.between(1, 2) as i16;
     let twin = draw.one_in(3).then(|| draw.between(1, 2) as i16);
     if version < 2 || twin == Some(1) {
-        // The classic protocol addresses topics by name, so the checker could not tell which one got a record.
+        // Avoid topics that get deleted: pre-KIP-890 producers address topics by name, so the
+        // checker could not tell whether the old or the new topic got a record.
         to.retain(|it| !history.deletes(&it.topic));
     }
     let input = draw.one_in(3).then(|| add_input(draw, history));
@@ -116,7 +121,7 @@ fn add_input(draw: &mut Draw, history: &mut History) -> Partition {
     to
 }
 
-/// A request or response arrives after its retry, often in the next transaction.
+/// Delays a request or response until after its retry, often into the next transaction.
 fn delay_request(draw: &mut Draw, history: &mut History, at_ms: u64) {
     let (api, responses, longest_ms) = *draw.one_of(&[
         (ApiKey::EndTxn, false, 1_500),
@@ -139,7 +144,7 @@ fn delay_request(draw: &mut Draw, history: &mut History, at_ms: u64) {
     );
 }
 
-/// The coordinator dies while its marker is delayed, so the next one repeats it at once.
+/// Delays a transaction marker and kills the coordinator, whose successor resends it at once.
 fn delay_marker(draw: &mut Draw, history: &mut History, at_ms: u64) {
     let brokers = draw.some_of(&[1, 2, 3].map(Machine::Broker), 3);
     let delayed = DelayedConnections {
@@ -153,7 +158,8 @@ fn delay_marker(draw: &mut Draw, history: &mut History, at_ms: u64) {
     add_fault(history, at_ms + 700, 50, Trouble::Kill(brokers[2]));
 }
 
-/// A replica misses the end of a transaction, and the others compact several times before it returns.
+/// A replica misses the end of a transaction, and the others compact several times before it
+/// returns.
 fn markers_compacted_during_outage(draw: &mut Draw, history: &mut History) {
     history.set("transaction.state.log.num.partitions", 1);
     history.set("log.cleaner.backoff.ms", 100);
@@ -169,7 +175,8 @@ fn markers_compacted_during_outage(draw: &mut Draw, history: &mut History) {
     add_fault(history, draw.between(200, 600), draw.between(2_000, 3_000), kill);
 }
 
-/// Each broker coordinates one producer. The second one to die may have loaded an unreplicated Prepare record.
+/// Each broker coordinates one producer. The second one to die may have loaded an unreplicated
+/// Prepare record.
 fn coordinators_die_in_turn(draw: &mut Draw, history: &mut History) {
     history.set("transaction.state.log.num.partitions", 3);
     let outputs = add_topic(draw, history, "x", 3, Vec::new());
@@ -201,7 +208,8 @@ fn add_steady_producer(
     add_application(history, vec![once(Operation::Transact(producer))]);
 }
 
-/// A leader dies with records that no follower has, or that only its successor has, which then dies too.
+/// A leader dies with records that no follower has, or that only its successor has, which then dies
+/// too.
 fn lose_log_end(draw: &mut Draw, history: &mut History, at_ms: u64) {
     let (first, twice) = (draw.below(3) as usize, draw.one_in(2));
     kill_stalled_leaders(draw, history, at_ms, first, twice);
@@ -257,7 +265,8 @@ fn group(draw: &mut Draw, history: &mut History) {
     let mut changes = vec![wait(draw.below(3_000))];
     match draw.below(4) {
         0..2 => changes.push(once(Operation::AddPartitions { topic, count: partitions + 1 })),
-        // Classic members own partitions by topic name.
+        // Recreate the topic only without classic members, which identify their partitions by topic
+        // name.
         2 if !is_mixed => changes.extend(
             [Operation::Delete { topic: topic.clone() }, Operation::Create { topic }].map(once),
         ),
@@ -285,7 +294,8 @@ fn group(draw: &mut Draw, history: &mut History) {
     }
 }
 
-/// Produces rarely, so that a later record does not mask a delayed fetch that was not woken.
+/// Adds consumers that fetch from followers. Records are rare, so that a later one does not mask a
+/// delayed fetch that was not woken.
 fn follower_reads(draw: &mut Draw, history: &mut History) {
     enable_follower_reads(history);
     let from = add_topic(draw, history, "f", 1, Vec::new()).remove(0);
@@ -320,7 +330,7 @@ pub(super) fn add_security(draw: &mut Draw, history: &mut History) {
     history.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
     history.set("allow.everyone.if.no.acl.found", true);
     history.set("janus.zookeeper.allow.unprotected.credentials", true);
-    // One name needs escaping in a znode path.
+    // Include a user name that needs escaping in a znode path.
     let grants =
         ["alice", "CN=bob/ops%", "carol"].map(|user| Operation::Grant { user: user.into() });
     let operations = grants.into_iter().chain([Operation::Revoke { user: "carol".into() }]);

@@ -1,6 +1,7 @@
 //! Checks that the transaction indexes of a replica list only abort markers that its log has.
 //!
-//! A stale entry hides committed records only from fetches that start at certain offsets, which consumers rarely hit.
+//! A stale entry hides committed records only from fetches that start at certain offsets, which
+//! consumers rarely hit.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,10 +11,12 @@ use records::ControlRecord;
 
 use super::committed_view::StoredLog;
 
-/// Version, producer id, first offset, offset of the marker, and last stable offset.
+/// The size of a `.txnindex` entry: version, producer id, first offset, marker offset and last
+/// stable offset.
 const ENTRY_BYTES: usize = 34;
 
-/// The marker offset of an entry that has no abort marker of its own.
+/// Finds a `.txnindex` entry without a matching abort marker in the log, and returns its marker
+/// offset.
 pub(super) fn stale_abort_entry(directory: &Path, log: &StoredLog) -> Option<i64> {
     let markers = log.records.iter().filter(|(header, record)| {
         header.is_control()

@@ -1,4 +1,5 @@
-//! Derives what each replica would show to `read_committed` from its data batches and markers, without its indexes.
+//! Derives what each replica would show to `read_committed` from its data batches and markers,
+//! without its indexes.
 
 use std::collections::BTreeMap;
 use std::mem::replace;
@@ -21,13 +22,15 @@ struct View {
     offsets: Range<i64>,
     /// The numbers of non-transactional and committed records, by offset.
     visible: BTreeMap<i64, u64>,
-    /// Records without a marker, by producer id.
+    /// The records of open transactions, by producer id.
     open: BTreeMap<i64, BTreeMap<i64, u64>>,
-    /// From the first record of each completed transaction to its marker, and the marker's timestamp.
+    /// Each completed transaction's offsets, from first record to marker, and the marker's
+    /// timestamp.
     completed: Vec<(Range<i64>, i64)>,
 }
 
-/// Adds the view of every replica to the reads, and checks the last stable offsets that fetches have reported.
+/// Records each replica's `read_committed` contents as a read to verify, and checks the last stable
+/// offsets that fetches have reported.
 pub(super) fn add_replica_views(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
     let image = cluster.metadata.image();
     for log in evidence.transactions.logs() {
@@ -97,8 +100,8 @@ pub(super) struct StoredLog {
 }
 
 impl StoredLog {
-    /// The offset of a transactional record or marker that follows a higher producer epoch or coordinator epoch.
-    /// A log that has expired the producer cannot recognize a delayed marker.
+    /// The offset of a transactional record or marker that follows a higher producer epoch or
+    /// coordinator epoch. A log that has expired the producer cannot recognize a delayed marker.
     fn fenced_batch(&self, producers_expire: bool) -> Option<i64> {
         let mut epochs = BTreeMap::new();
         let mut transactional = self.records.iter().filter(|(header, _)| header.is_transactional());
@@ -123,7 +126,8 @@ impl StoredLog {
     }
 }
 
-/// Returns `None` if the replica has a corrupt block, which its broker may not have read yet.
+/// Reads a replica's log from disk. Returns `None` if it has a corrupt block, which its broker may
+/// not have detected yet.
 pub(super) fn read_log(directory: &Path) -> Option<StoredLog> {
     let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
     let mut segments: Vec<PathBuf> =
@@ -172,8 +176,9 @@ impl View {
         }
     }
 
-    /// A transaction holds the last stable offset until its marker is below the high watermark. Producer snapshots
-    /// lack that state, so it applies only to the markers since the broker's start.
+    /// Checks that the last stable offset passes a transaction only once its marker is below the
+    /// high watermark. Producer snapshots lack that state, so only markers since the broker's start
+    /// count.
     fn check_stable_offset(&self, read: &Read, cluster: &Cluster) -> Option<String> {
         let Range { start: stable, end: high_watermark } = read.unstable.clone()?;
         let mut starts = cluster.broker_starts.iter();

@@ -1,6 +1,7 @@
-//! Checks that every marker follows from a Prepare record that survived.
+//! Checks that every transaction marker has a Prepare record in `__transaction_state`.
 //!
-//! A producer that retries its request hides a lost decision, because the next coordinator decides the same.
+//! Clients would not notice a lost record: the producer retries, and the next coordinator makes the
+//! same decision.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ pub(super) fn check_decisions(history: &History, cluster: &Cluster, evidence: &m
     if is_compacted || evidence.transactions.state_lost || evidence.transactions.all.is_empty() {
         return;
     }
-    // The first coordinator epoch of each decision.
+    // Maps each (producer id, epoch, transaction state) to the first coordinator epoch that wrote
+    // it.
     let mut decisions = BTreeMap::new();
     for (header, record) in records_of(cluster, "__transaction_state") {
         if let Some(Ok(it)) = record.value.map(TransactionLogValue::from_versioned) {

@@ -16,14 +16,15 @@ const RECONNECT_MAX: Time = 4 * SECOND;
 /// How long a full directory may keep an incomplete copy of a lost replica.
 const DROP_MAX: Time = 2 * SECOND;
 
-/// `last_fault` is when a fault other than a log directory fault was last active.
+/// Checks that log directory faults affect only their own replicas. `last_fault` is when any other
+/// kind of fault was last active.
 pub fn check_directories(
     history: &History,
     cluster: &Cluster,
     last_fault: Time,
     evidence: &mut Evidence,
 ) {
-    // Below the latest level, the controller does not know the states of replicas.
+    // Skip older feature levels, at which the controller does not know the states of replicas.
     if !history.overlap || !history.has_two_directories() || history.level.is_some() {
         return;
     }
@@ -46,7 +47,7 @@ pub fn check_directories(
     }
 }
 
-/// A broker that has registered without a directory leads none of the replicas in it.
+/// Describes the violation if a broker leads a partition whose log directory it registered without.
 fn offline_leader(
     image: &ClusterImage,
     broker: i32,

@@ -1,4 +1,5 @@
-//! The requests and results that clients have recorded. The checkers use these, the files and the metadata.
+//! The requests and results that clients have recorded. The checkers use these, the files and the
+//! metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -18,9 +19,9 @@ use crate::system_calls::kernel;
 
 /// How long an operation may take while no fault is active.
 pub const WAIT_TIMEOUT: Time = 10 * SECOND;
-/// The client that performs the final read of all partitions.
+/// The number of the client that performs the final read of all partitions.
 pub const LAST_READER: u32 = 0;
-/// The client that follows the runbook.
+/// The number of the client that acts as the operator and follows the recovery runbook.
 pub const OPERATOR: u32 = 499;
 /// How long a broker may still serve a deleted topic after it was recreated.
 const OLD_TOPIC_MAX: Time = 5 * SECOND;
@@ -33,9 +34,10 @@ pub fn now() -> Time {
 #[derive(Default)]
 pub struct Evidence {
     pub events: Vec<Event>,
-    /// The first violation.
+    /// The first invariant violation of the run, if any.
     pub violation: Option<Violation>,
-    /// Keyed by topic id and partition, so that a recreated topic has separate entries.
+    /// The writes and reads of each partition. The key has the topic id, so that a recreated topic
+    /// has separate entries.
     pub logs: BTreeMap<(Uuid, i32), Log>,
     /// The start of the current fault-free period. `None` during a fault or an incident.
     pub calm_since: Option<Time>,
@@ -43,25 +45,30 @@ pub struct Evidence {
     pub deleted: BTreeSet<Uuid>,
     /// How often a client sent a request to delete a topic of this name.
     pub deletions_wanted: BTreeMap<String, u32>,
-    /// Names of topics that may be deleted at any time, because a DeleteTopics request got no response.
+    /// Names of topics that may be deleted at any time, because a DeleteTopics request got no
+    /// response.
     pub deletions_under_way: BTreeSet<String>,
-    /// The offsets of DeleteRecords requests with an unknown outcome. They may also apply to a recreated topic.
+    /// The offsets of DeleteRecords requests with an unknown outcome. They may also apply to a
+    /// recreated topic.
     pub trims_under_way: BTreeMap<Partition, i64>,
     /// Brokers that have a corrupt block.
     pub damaged: BTreeSet<i32>,
-    /// Topics that lost more than the failure model allows. They may be unreadable, but a client that can read them
-    /// must find everything.
+    /// Topics that lost more than the failure model allows. They may be unreadable, but a client
+    /// that can read them must find everything.
     pub beyond_the_model: BTreeSet<String>,
     /// An operator fault destroyed metadata, so a recovery may have undone the deletion of a topic.
     pub metadata_lost: bool,
-    /// An operator fault has altered a store, and may have left another cluster's tree in the ensemble.
+    /// An operator fault has altered a store, and may have left another cluster's tree in the
+    /// ensemble.
     pub store_tampered: bool,
-    /// A broker runs on a restored or foreign disk while unclean recovery is off, and the runbook is not complete. As
-    /// the last member of an ISR it leads with an outdated log while its followers halt.
+    /// A broker runs on a restored or foreign disk while unclean recovery is off, and the runbook
+    /// is not complete. As the last member of an ISR it leads with an outdated log while its
+    /// followers halt.
     pub unverified_disk: bool,
-    /// A broker got back an older copy of its logs, with records that DeleteRecords has removed since.
+    /// A broker got back an older copy of its logs, with records that DeleteRecords has removed
+    /// since.
     pub outdated_disk: bool,
-    /// A data directory that is left out of its broker's `log.dirs`.
+    /// A log directory that is left out of its broker's `log.dirs`.
     pub missing_directory: Option<PathBuf>,
     pub exposure: Exposure,
     /// When the last fault ended.
@@ -71,12 +78,13 @@ pub struct Evidence {
     pub producer_ids: BTreeSet<i64>,
     pub transactions: Transactions,
     pub users: BTreeMap<String, AccessChange>,
-    /// By group id.
+    /// Which member owns which partitions, by group id.
     pub groups: BTreeMap<String, Ownership>,
-    /// The topic id of each offset commit, once known. Indexed by the number in the commit's metadata.
+    /// The topic id of each offset commit, once known. Indexed by the number in the commit's
+    /// metadata.
     commits: Vec<Option<Uuid>>,
     records: u64,
-    /// Counts the single-use process numbers that the history checker gets.
+    /// Counts the one-off client ids given to operations whose order the checker must not verify.
     strangers: u32,
 }
 
@@ -85,7 +93,7 @@ pub struct Event {
     pub at: Time,
     pub who: String,
     pub what: String,
-    /// How often it happened in a row.
+    /// How many times in a row the event occurred.
     pub times: u32,
 }
 
@@ -96,14 +104,16 @@ pub struct Log {
     key: Key,
     /// The numbers of all records that clients have sent.
     sent: Vec<u64>,
-    /// The offsets and numbers of the records that were committed before the guarantee was suspended, and that no fault
-    /// has destroyed. They need not be served, but must stay on some disk.
+    /// The offsets and numbers of the records that were committed before the durability guarantee
+    /// was suspended, and that no fault has destroyed. They need not be served, but must stay on
+    /// some disk.
     pub(super) formerly_committed: BTreeSet<(i64, u64)>,
     /// The numbers of the records that were acknowledged with acks=all, by offset.
     pub acknowledged: BTreeMap<i64, u64>,
     /// Records that were acknowledged with acks=all or returned to a consumer, by offset.
     pub committed: BTreeMap<i64, u64>,
-    /// By key and offset, where that is known: the record number, and whether it is a tombstone.
+    /// The writes to each key whose offset is known: the record number, and whether it is a
+    /// tombstone.
     pub keys: BTreeMap<u32, BTreeMap<i64, (u64, bool)>>,
     /// Keys with a tombstone that was not acknowledged: it may be at any offset, or nowhere.
     pub perhaps_erased: BTreeSet<u32>,
@@ -111,9 +121,9 @@ pub struct Log {
     pub found: BTreeMap<i64, Record>,
     /// Whether the final read reached the end offset.
     pub found_all: bool,
-    /// A client asked to delete everything before this offset.
+    /// The highest offset that a client has passed to DeleteRecords.
     pub trimmed_to: i64,
-    /// When its last record was acknowledged.
+    /// When the partition's last record was acknowledged.
     pub last_written: Time,
     /// The highest end offset that ListOffsets has returned.
     latest: i64,
@@ -123,7 +133,7 @@ pub struct Log {
 /// A record that a client writes or reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Unique within the history.
+    /// Identifies the record. It is unique within a simulation run.
     pub number: u64,
     pub key: Option<u32>,
     pub tombstone: bool,
@@ -186,7 +196,8 @@ impl Evidence {
         })
     }
 
-    /// Records a produced batch. `first_offset` is its base offset, if an acks=all response had one.
+    /// Records a produced batch. `first_offset` is its base offset, if an acks=all response had
+    /// one.
     pub fn sent(
         &mut self,
         client: u32,
@@ -198,7 +209,8 @@ impl Evidence {
         let is_exposed = self.exposure.is_exposed((to.0, to.1.index));
         let outcome = if is_exposed && outcome == Outcome::Ok { Outcome::Info } else { outcome };
         let first_offset = first_offset.filter(|_| !is_exposed);
-        // An unacknowledged batch may arrive after the next one, so the checker must not expect it in order.
+        // An unacknowledged batch may arrive after the next one, so the checker must not expect it
+        // in order.
         let process = if outcome == Outcome::Ok { client * 2 } else { self.stranger() };
         let log = self.log(to.0, to.1);
         if first_offset.is_some() {
@@ -250,7 +262,8 @@ impl Evidence {
         }]));
     }
 
-    /// Called before a DeleteTopics request is sent. `topic` is the current id for `name`.
+    /// Records that a DeleteTopics request is about to be sent. `topic` is the current id for
+    /// `name`.
     pub fn asks_to_delete(&mut self, name: &str, topic: Option<Uuid>) {
         *self.deletions_wanted.entry(name.to_owned()).or_default() += 1;
         self.deleted.extend(topic);
@@ -275,7 +288,8 @@ impl Evidence {
         acknowledged.max(log.latest)
     }
 
-    /// Checks that the end offset from ListOffsets, which identifies topics by name, is not below `least`.
+    /// Checks that the end offset from ListOffsets, which identifies topics by name, is not below
+    /// `least`.
     pub fn saw_end(&mut self, topic: Uuid, partition: &Partition, least: i64, end: i64) {
         if self.exposure.is_exposed((topic, partition.index)) {
             return;
@@ -293,7 +307,7 @@ impl Evidence {
         }
     }
 
-    /// Called before an offset commit. Returns the number to store in its metadata.
+    /// Registers an offset commit before it is sent. Returns the number to store in its metadata.
     pub fn commits(&mut self) -> usize {
         self.commits.push(None);
         self.commits.len() - 1
@@ -304,7 +318,8 @@ impl Evidence {
         self.commits[number] = Some(topic);
     }
 
-    /// Checks that a fetched offset, written by commit `number`, belongs to `topic` and not to a deleted predecessor.
+    /// Checks that a fetched offset, written by commit `number`, belongs to `topic` and not to a
+    /// deleted predecessor.
     pub fn saw_committed(&mut self, number: usize, topic: Uuid, group: &str, of: &Partition) {
         let Some(Some(committed_for)) = self.commits.get(number) else { return };
         if *committed_for != topic {

@@ -1,5 +1,5 @@
-//! The partitions whose guarantee is suspended, because they have lost more than the failure model
-//! allows or had an unclean election (`faults/losses`).
+//! Tracks *exposed* partitions: those whose durability guarantee is suspended, because they have
+//! lost more than the failure model allows or had an unclean election (`faults/losses`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,18 @@ use crate::history::{History, Operation};
 
 #[derive(Default)]
 pub struct Exposure {
-    /// The partitions whose guarantee is currently suspended, with their topic names.
+    /// The partitions whose durability guarantee is currently suspended, with their topic names.
     current: BTreeMap<LogId, String>,
-    /// How often each partition's guarantee was suspended or restored.
+    /// How many times each partition's durability guarantee was suspended or restored.
     changes: BTreeMap<LogId, u32>,
-    /// The leader epoch in which each partition's guarantee was last restored.
+    /// The leader epoch in which each partition's durability guarantee was last restored.
     restored_in: BTreeMap<LogId, i32>,
-    /// Whether a partition that transactions depend on was ever exposed.
+    /// Whether a partition that transactions depend on ever lost its durability guarantee.
     pub voids_transactions: bool,
-    /// The exposed topics that transactions use.
+    /// The topics that transactions use and whose durability guarantee was suspended.
     transactional_topics: BTreeSet<String>,
-    /// All topics that transactions use, once the coordinator may reuse a producer epoch. A partition then treats new
-    /// batches as duplicates.
+    /// All topics that transactions use, once the coordinator may reuse a producer epoch. A
+    /// partition then treats new batches as duplicates.
     with_reused_epochs: BTreeSet<String>,
 }
 
@@ -35,12 +35,14 @@ impl Exposure {
         self.changes.contains_key(&log)
     }
 
-    /// Whether a log that ends in this leader epoch, such as a backup, may have records whose loss was accepted.
+    /// Whether a log that ends in this leader epoch, such as a backup, may have records whose loss
+    /// was accepted.
     pub fn predates_loss(&self, log: LogId, last_epoch: Option<i32>) -> bool {
         last_epoch < self.restored_in.get(&log).copied()
     }
 
-    /// Changes whenever the position of a consumer in this partition may have become invalid.
+    /// A counter that changes whenever a consumer's position in this partition may have become
+    /// invalid.
     pub fn generation(&self, log: LogId) -> u32 {
         self.changes.get(&log).copied().unwrap_or(0)
     }
@@ -53,7 +55,8 @@ impl Exposure {
         self.current.values().any(|topic| topic.starts_with("__"))
     }
 
-    /// Whether to ignore a violation, because a transaction is atomic only while all its partitions keep their records.
+    /// Whether to ignore a violation, because a transaction is atomic only while all its partitions
+    /// keep their records.
     pub(super) fn excuses(&self, kind: &str, subject: &str) -> bool {
         let topic = subject.split('/').next().unwrap_or_default();
         let is_of_consumer = matches!(kind, "unstable" | "follower" | "wake-up" | "lost")
@@ -65,7 +68,7 @@ impl Exposure {
 }
 
 impl Evidence {
-    /// Suspends the guarantee of a partition. Returns false if it is suspended already.
+    /// Suspends a partition's durability guarantee. Returns false if it is suspended already.
     pub fn expose(&mut self, history: &History, log: LogId, topic: &str) -> bool {
         let exposure = &mut self.exposure;
         if exposure.current.insert(log, topic.to_owned()).is_some() {
@@ -92,8 +95,8 @@ impl Evidence {
         true
     }
 
-    /// The cluster has recovered, so records are guaranteed again from now on. A topic with an
-    /// unrepairable batch stays exposed.
+    /// Restores the durability guarantee for new records once the cluster has recovered, except in
+    /// topics with an unrepairable batch.
     pub fn end_exposure(&mut self, image: &ClusterImage) {
         let Exposure { current, changes, restored_in, .. } = &mut self.exposure;
         for (log, topic) in

@@ -1,6 +1,8 @@
-//! Checks that a topic with `flush.messages=1` acknowledges no record that a power failure could still lose.
+//! Checks that a topic with `flush.messages=1` acknowledges no record that a power failure could
+//! still lose.
 //!
-//! The checker inspects the unsynced data on the simulated disks, so it needs no precisely timed power failure.
+//! The checker inspects the unsynced data on the simulated disks, so it needs no precisely timed
+//! power failure.
 
 use std::path::Path;
 
@@ -20,8 +22,8 @@ pub fn syncs_every_record(history: &History, topic: &str) -> bool {
     !is_altered && history.topic(topic).and_then(|it| it.setting("flush.messages")) == Some("1")
 }
 
-/// The first of `brokers` that has written the record with this number to its log, and not synced it. A log in the
-/// `missing` directory is not the broker's replica.
+/// The first of `brokers` that has written the record with this number to its log, and not synced
+/// it. A log in the `missing` directory is not the broker's replica.
 pub fn find_unsynced(
     brokers: &[BrokerId],
     partition: &Partition,

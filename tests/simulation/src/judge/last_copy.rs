@@ -1,8 +1,8 @@
 //! Checks that Janus never destroys the last copy of a committed record.
 //!
-//! A record may be missing only if a fault beyond the failure model destroyed its last intact copy. Any other record
-//! that is on no disk was destroyed by a broker. The checker reads the files itself and does not depend on what brokers
-//! report.
+//! A record may be missing only if a fault beyond the failure model destroyed its last intact copy.
+//! Any other record that is on no disk was destroyed by a broker. The checker reads the files
+//! itself and does not depend on what brokers report.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,8 @@ use crate::history::History;
 /// The offset and the number of a record.
 type Committed = (i64, u64);
 
-/// A destroyed record replaces any earlier violation, which is usually its symptom.
+/// Reports a committed record that is on no disk. This replaces any earlier violation, which is
+/// usually a symptom of the loss.
 pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
     let destroyed = evidence.logs.iter().find_map(|((topic, _), log)| {
         let name = &log.partition.topic;
@@ -47,7 +48,8 @@ pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Ev
     }
 }
 
-/// Stops requiring the records that a fault has just destroyed. Call it before any broker runs again.
+/// Stops requiring the records that a fault has just destroyed. Call it before any broker runs
+/// again.
 pub fn excuse_destroyed(cluster: &Cluster, evidence: &mut Evidence) {
     for ((topic, _), log) in &mut evidence.logs {
         let destroyed = on_no_disk(cluster, *topic, log, log.formerly_committed.clone());
@@ -55,14 +57,14 @@ pub fn excuse_destroyed(cluster: &Cluster, evidence: &mut Evidence) {
     }
 }
 
-/// Those of `records` that no broker has intact.
+/// Returns the subset of `records` that is not intact on any broker's disk.
 fn on_no_disk(
     cluster: &Cluster,
     topic: Uuid,
     log: &Log,
     mut records: BTreeSet<Committed>,
 ) -> BTreeSet<Committed> {
-    // `janus strays restore --as` renames a topic.
+    // Look up the topic's current name: `janus strays restore --as` may have renamed it.
     let renamed = cluster.metadata.with(|image| image.topic_names.get(&topic).cloned());
     let names = [Some(log.partition.topic.as_str()), renamed.as_deref()].into_iter().flatten();
     let mut files =
@@ -84,7 +86,8 @@ fn retained(log: &Log, policy: Policy) -> BTreeSet<Committed> {
     committed.chain(log.formerly_committed.iter().copied()).collect()
 }
 
-/// The files with batches of a partition on all brokers, including strays and directories outside `log.dirs`.
+/// A partition's log files on all brokers, including those in `-stray` directories and outside
+/// `log.dirs`.
 fn files_of(cluster: &Cluster, replica: String) -> impl Iterator<Item = PathBuf> {
     let list = |directory: PathBuf| {
         std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path())

@@ -1,6 +1,8 @@
-//! Checks the invariants of a history against the clients' results, the metadata and the replicas' files.
+//! Checks the invariants of a history against the clients' results, the metadata and the replicas'
+//! files.
 //!
-//! Clients and `play` report some violations to `evidence` during the run. This module checks the rest at the end.
+//! Clients and `play` report some violations to `evidence` during the run. This module checks the
+//! rest at the end.
 
 mod abort_index;
 mod committed_view;
@@ -44,7 +46,8 @@ pub struct Violation {
     pub what: String,
 }
 
-/// How a topic's records may disappear in this history, apart from DeleteRecords and deleting the topic.
+/// How a topic's records may disappear in this history, apart from DeleteRecords and deleting the
+/// topic.
 #[derive(Clone, Copy, Debug, Default)]
 struct Policy {
     expires: bool,
@@ -75,7 +78,8 @@ pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &Cluste
     for ((topic, _), log) in &logs {
         let policy = Policy::of(history, &log.partition.topic);
         let trimmed_to = evidence.trimmed_to(log);
-        // Feature level 1 does not record deletions, so a recovery may recreate a deleted topic with empty logs.
+        // Skip the order check if offsets may restart: feature level 1 does not record deletions,
+        // so a metadata recovery may recreate a deleted topic with empty logs.
         let may_restart =
             history.level == Some(1) && evidence.metadata_lost && evidence.deleted.contains(topic);
         if !may_restart {
@@ -93,7 +97,8 @@ pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &Cluste
     evidence.logs = logs;
 }
 
-/// Runs the `lab_history` checker, ignoring gaps that retention, compaction or DeleteRecords can explain.
+/// Runs the `lab_history` checker, ignoring gaps that retention, compaction or DeleteRecords can
+/// explain.
 fn check_order(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Evidence) {
     let complete = !policy.expires && !policy.compacts && trimmed_to == 0;
     let verdict = lab_history::check(&log.history, FinalRead::Partial);
@@ -105,7 +110,7 @@ fn check_order(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Eviden
     }
 }
 
-/// Every committed record that was not deleted is readable at its offset.
+/// Checks that every committed record that was not deleted is readable at its offset.
 fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Evidence) {
     if policy.compacts || !log.found_all {
         return;
@@ -131,7 +136,8 @@ fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut
     evidence.object("lost", &log.partition, what);
 }
 
-/// Checks that `found`, a whole compacted log, has the latest value of each key. `readers` is for the error message.
+/// Checks that `found`, a whole compacted log, has the latest value of each key. `readers` is for
+/// the error message.
 fn check_keys(
     log: &Log,
     found: &BTreeMap<i64, Record>,
@@ -164,7 +170,8 @@ fn check_keys(
     }
 }
 
-/// Checks that a request deletes at most one topic, however often brokers forward it to a controller.
+/// Checks that a request deletes at most one topic, however often brokers forward it to a
+/// controller.
 pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut Evidence) {
     for (name, count) in deletions {
         let wanted = evidence.deletions_wanted.get(&**name).copied().unwrap_or(0);
@@ -177,7 +184,7 @@ pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut Evide
     }
 }
 
-/// Topics do not disappear unless a client deleted them.
+/// Checks that a topic has disappeared only if a client deleted it.
 fn check_deleted(topic: Uuid, log: &Log, evidence: &mut Evidence) {
     let name = &log.partition.topic;
     if !evidence.may_be_deleted(topic, name) {
@@ -188,7 +195,8 @@ fn check_deleted(topic: Uuid, log: &Log, evidence: &mut Evidence) {
     }
 }
 
-/// Describes why a cluster is unhealthy: inactive brokers, and under-replicated or leaderless partitions.
+/// Describes why a cluster is unhealthy: inactive brokers, and under-replicated or leaderless
+/// partitions.
 pub fn deficits(image: &ClusterImage, brokers: usize) -> Vec<String> {
     let active = image.brokers.values().filter(|it| !it.fenced && !it.in_controlled_shutdown);
     let active: BTreeSet<i32> = active.map(|it| it.id).collect();

@@ -8,7 +8,7 @@ use crate::kernel::Time;
 
 #[derive(Default)]
 pub struct Ownership {
-    /// By client: its partitions, and the earliest time at which the coordinator may evict it.
+    /// Each member's partitions and its earliest possible eviction time, by client number.
     members: BTreeMap<u32, (BTreeSet<LogId>, Time)>,
     /// When a member last started or stopped.
     pub changed: Time,
@@ -28,9 +28,10 @@ impl Evidence {
         self.groups.entry(group.to_owned()).or_default()
     }
 
-    /// From now on `client` owns exactly `partitions`, at most until `until`.
+    /// Records that `client` now owns exactly `partitions`, at most until `until`.
     pub fn owns(&mut self, group: &str, client: u32, partitions: BTreeSet<LogId>, until: Time) {
-        // The coordinator may have loaded an outdated or newly created offsets topic.
+        // Forget all owners after data loss: the coordinator may have loaded a stale or new offsets
+        // topic.
         if self.is_repairing_loss() {
             return self.group(group).members.clear();
         }

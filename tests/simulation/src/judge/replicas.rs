@@ -40,7 +40,8 @@ pub fn check_replicas(
         if compacted.contains(&&**name) {
             continue;
         }
-        // Whatever was read or acknowledged lies below the high watermark.
+        // Compare up to the last offset that was read or acknowledged, which is below the high
+        // watermark.
         let read = log.found.keys().next_back();
         let Some(last) = read.max(log.acknowledged.keys().next_back()) else { continue };
         let replicas = cluster
@@ -54,17 +55,18 @@ pub fn check_replicas(
             directories.iter().map(|(id, directory)| (*id, read_batches(directory))).collect();
         let Some(start) = log.found.keys().next() else { continue };
         let first = match Policy::of(history, name).expires {
-            // Each replica applies retention independently.
+            // Start at the highest log start offset, because each replica applies retention
+            // independently.
             true => {
                 let starts = replicas.iter().filter_map(|(_, it)| it.range(start..).next());
-                // A truncation can leave a replica without any batch.
+                // Use segment base offsets too: a truncation can leave a replica without any batch.
                 let bases = directories.iter().filter_map(|(_, it)| first_base_offset(it));
                 starts.map(|(first, _)| *first).chain(bases).fold(*start, i64::max)
             }
             false => *start,
         };
-        // A leader from a backup or an unclean election may have records that DeleteRecords removed
-        // from its followers.
+        // Skip offsets below DeleteRecords if the leader may come from a backup or an unclean
+        // election: it may still have records that its followers removed.
         let is_outdated = evidence.outdated_disk || evidence.exposure.was_exposed((*topic, *index));
         let first = if is_outdated { first.max(evidence.trimmed_to(log)) } else { first };
         let shared = |batches: &Batches| -> Batches {
@@ -98,7 +100,8 @@ pub fn check_replicas(
     }
 }
 
-/// Checks that every in-sync replica of a compacted partition has each key's latest value, as any may become leader.
+/// Checks that every in-sync replica of a compacted partition has each key's latest value, as any
+/// may become leader.
 pub fn check_compacted(
     history: &History,
     cluster: &Cluster,
@@ -121,7 +124,8 @@ pub fn check_compacted(
             // Skip a replica with corruption that its broker has not detected yet.
             let Some(found) = read_records(&directory) else { continue };
             let reader = format!("the log of broker {} ends", id_of(node));
-            // On this replica, a record that was later lost may have superseded an older value.
+            // After data loss, check only later writes: a lost record may have superseded an older
+            // value on this replica.
             let checked_from = match evidence.exposure.was_exposed((*topic, *index)) {
                 true => log.acknowledged.keys().next().copied().unwrap_or(i64::MAX),
                 false => 0,
@@ -129,8 +133,8 @@ pub fn check_compacted(
             check_keys(log, &found, &reader, trimmed_to.max(checked_from), evidence);
             values.push((id_of(node), values_of(&found)));
         }
-        // After data loss, a follower may have compacted away a value whose successor is gone. Also, each replica
-        // deletes the segments below the log start offset independently.
+        // After data loss, a follower may have compacted away a value whose successor is gone.
+        // Also, each replica deletes the segments below the log start offset independently.
         let is_comparable = !evidence.exposure.was_exposed((*topic, *index)) && trimmed_to == 0;
         let different = values.windows(2).find(|pair| pair[0].1 != pair[1].1);
         if let Some([(one, ours), (other, theirs)]) = different.filter(|_| is_comparable) {
@@ -146,19 +150,19 @@ pub fn check_compacted(
     evidence.logs = logs;
 }
 
-/// The record that is the value of each key, for a consumer that has read the whole log.
+/// The number of each key's latest record, as seen by a consumer that has read the whole log.
 fn values_of(records: &BTreeMap<i64, Record>) -> BTreeMap<u32, u64> {
     let latest: BTreeMap<u32, &Record> =
         records.values().filter_map(|it| Some((it.key?, it))).collect();
     latest.into_iter().filter(|(_, it)| !it.tombstone).map(|(key, it)| (key, it.number)).collect()
 }
 
-/// The operator may have restored the topic under another name.
+/// The partition's current name. The operator may have restored its topic under another one.
 pub(super) fn current_name(partition: &metadata::Partition) -> Partition {
     Partition { topic: partition.id.topic.to_string(), index: partition.id.partition }
 }
 
-/// Returns `None` if any batch is corrupt.
+/// Reads a replica's records by offset. Returns `None` if any batch is corrupt.
 fn read_records(directory: &Path) -> Option<BTreeMap<i64, Record>> {
     let mut found = BTreeMap::new();
     for bytes in read_segments(directory) {

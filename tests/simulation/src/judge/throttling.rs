@@ -1,5 +1,5 @@
-//! How long healing's throttle may delay a recovery: the time for the bytes that were actually copied.
-//! A copy that has stalled earns no time.
+//! Computes how long the throttle on automatic reassignments may delay the cluster's recovery. Only
+//! bytes that were actually replicated count, so a stalled replica gets no extra time.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use crate::kernel::{SECOND, Time};
 pub struct ThrottledCopies(BTreeMap<i32, BTreeMap<TopicPartition, u64>>);
 
 impl ThrottledCopies {
-    /// Zero unless the cluster lacks only replicas that are being added.
+    /// The recovery delay that the throttle explains. Zero unless every out-of-sync replica is
+    /// being added by a reassignment.
     pub fn delay(&mut self, history: &History, cluster: &Cluster) -> Time {
         let rate = history.setting("janus.healing.throttled.rate");
         let Some(rate) = rate.and_then(|it| it.parse::<u64>().ok()) else { return 0 };

@@ -18,8 +18,8 @@ use crate::kernel::Time;
 /// Topic id and partition.
 pub type LogId = (Uuid, i32);
 
-/// The `lab_history` checks that stay valid although their input omits non-transactional writes and the records that
-/// compaction has removed.
+/// The `lab_history` checks that stay valid although their input omits non-transactional writes and
+/// the records that compaction has removed.
 const LAB_FINDINGS: [&str; 6] = [
     "aborted_read",
     "precommitted_read",
@@ -41,8 +41,9 @@ pub struct Transactions {
     pub producer_ids: BTreeMap<i64, String>,
     /// The first topic id of each internal topic that a transaction depended on.
     pub state_topics: BTreeMap<&'static str, Uuid>,
-    /// After a loss of metadata, one of `state_topics` was created again, or the offsets topic missed markers.
-    /// Or an outdated replica led `__transaction_state`, so that the operator had to replace its log.
+    /// Whether transaction state was lost: after metadata loss, one of `state_topics` was recreated
+    /// or the offsets topic missed markers, or the operator had to replace the log of an outdated
+    /// `__transaction_state` leader.
     pub state_lost: bool,
     /// Topics whose name was reused while they were missing from the metadata.
     pub displaced_topics: BTreeSet<Uuid>,
@@ -50,15 +51,16 @@ pub struct Transactions {
 
 #[derive(Default)]
 pub struct Transaction {
-    /// An index into [`Transactions::instances`].
+    /// The producer that ran the transaction, as an index into [`Transactions::instances`].
     pub instance: usize,
     pub writes: Vec<Write>,
-    /// The log, offset and number of the record that it consumed.
+    /// The partition, offset and number of the input record that the transaction consumed.
     pub input: Option<(LogId, i64, u64)>,
     pub commit_requested: Option<Time>,
     /// The commit was acknowledged, or a client has seen one of its effects.
     pub committed: bool,
-    /// A delayed EndTxn of the same producer epoch may end it. Only the classic protocol allows that.
+    /// Whether a delayed EndTxn of the same producer epoch may end this transaction early. KIP-890
+    /// prevents that.
     pub may_tear: bool,
 }
 
@@ -79,12 +81,13 @@ pub struct Read {
     pub offsets: Range<i64>,
     /// Record numbers by offset.
     pub records: BTreeMap<i64, u64>,
-    /// From the last stable offset to the high watermark. None: `read_uncommitted`.
+    /// The offsets from the last stable offset to the high watermark. `None` for
+    /// `read_uncommitted`.
     pub unstable: Option<Range<i64>>,
     pub log_start: i64,
 }
 
-/// Runs after the final read.
+/// Checks the atomicity and isolation of all transactions. Call it after the final read.
 pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
     if evidence.exposure.voids_transactions {
         return;
@@ -113,7 +116,8 @@ impl Transactions {
         self.all.iter().flat_map(|it| &it.writes).map(|it| it.log).collect()
     }
 
-    /// Whether the operator may have to abort transactions in a topic, whatever their outcome elsewhere.
+    /// Whether the operator may have to abort transactions in a topic, whatever their outcome
+    /// elsewhere.
     pub fn may_lack_markers(&self, topic: Uuid) -> bool {
         self.state_lost || self.displaced_topics.contains(&topic)
     }
@@ -154,8 +158,8 @@ impl Transactions {
         writes.filter(move |(_, write)| write.log == log)
     }
 
-    /// Checks that a read has every non-transactional or committed record in its range, unless compaction may remove
-    /// it.
+    /// Checks that a read has every non-transactional or committed record in its range, unless
+    /// compaction may remove it.
     fn check_complete(&self, read: &Read, history: &History, evidence: &mut Evidence) {
         let log = &evidence.logs[&read.log];
         let compacts = Policy::of(history, &log.partition.topic).compacts;
@@ -181,7 +185,8 @@ impl Transactions {
         }
     }
 
-    /// Whether it is a tombstone, or a later record with its key may have been committed.
+    /// Whether compaction may remove `write`: it is a tombstone, or a later record with its key may
+    /// have been committed.
     fn is_removable(&self, write: &Write) -> bool {
         write.tombstone
             || self.writes_to(write.log).any(|(transaction, later)| {

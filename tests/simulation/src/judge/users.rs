@@ -14,7 +14,8 @@ pub enum Access {
 pub struct AccessChange {
     pub attempts: u32,
     access: Access,
-    /// The change preceded every fault and the backup, so it survives a recovery from any copy.
+    /// Whether the change preceded every fault and the backup, and so survives any metadata
+    /// recovery.
     is_in_every_copy: bool,
 }
 

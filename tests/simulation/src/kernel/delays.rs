@@ -21,7 +21,8 @@ pub(super) struct Request {
 }
 
 impl ConnectionDelay {
-    /// The delayed arrival time of `request` or its response, if it matches. `earliest` is the time without this delay.
+    /// The delayed arrival time of `request` or its response, if it matches. `earliest` is the time
+    /// without this delay.
     pub(super) fn hold(&mut self, request: &Request, earliest: Time) -> Option<Time> {
         let matches = self.api_key == request.api_key
             && self.server.is_none_or(|it| it == request.server)
@@ -33,7 +34,8 @@ impl ConnectionDelay {
     }
 }
 
-/// The API key, if `bytes` look like the start of a request: a size below 16 MiB, a key and a version.
+/// The API key, if `bytes` look like the start of a request: a size below 16 MiB, a key and a
+/// version.
 pub(super) fn api_key(bytes: &[u8]) -> Option<i16> {
     match bytes {
         [0, _, _, _, 0, key, 0, _, ..] => Some(i16::from(*key)),

@@ -1,9 +1,9 @@
 //! Simulated disks: I/O faults, and the loss of unsynced data in a power failure.
 //!
-//! Files are real, and stored in memory (/dev/shm). The bytes that a write replaces are kept until the next sync. A
-//! power failure undoes the writes from a random one onward: earlier writes survive, and that one may be torn. A file
-//! may also have its new length already, with zeros instead of the new bytes. `names` does the same for directory
-//! entries.
+//! Files are real, and stored in memory (/dev/shm). The bytes that a write replaces are kept until
+//! the next sync. A power failure undoes the writes from a random one onward: earlier writes
+//! survive, and that one may be torn. A file may also have its new length already, with zeros
+//! instead of the new bytes. `names` does the same for directory entries.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -19,8 +19,8 @@ use super::{Errno, Kernel, NodeId, Random, Running, Time};
 /// The active faults of a node's disk. They persist across process restarts.
 #[derive(Clone, Debug, Default)]
 pub struct DiskFaults {
-    /// The bytes by which files may still grow before writes fail with ENOSPC. Only the history raises this limit;
-    /// deleting files does not.
+    /// The bytes by which files may still grow before writes fail with ENOSPC. Only the history
+    /// raises this limit; deleting files does not.
     pub room: Option<u64>,
     /// Writes and directory operations fail with EIO and have no effect.
     pub fails_writes: bool,
@@ -28,7 +28,8 @@ pub struct DiskFaults {
     pub fails_syncs: bool,
     /// Opening a file in this directory fails with EIO.
     pub unreadable: Option<PathBuf>,
-    /// How long each write takes. It blocks the whole process, because a simulated process has a single thread.
+    /// How long each write takes. It blocks the whole process, because a simulated process has a
+    /// single thread.
     pub write_time: Time,
     /// How long each sync takes.
     pub sync_time: Time,
@@ -39,14 +40,14 @@ pub struct Disk {
     pub writes: u64,
     pub(super) names: Names,
     pub(super) volumes: BTreeMap<PathBuf, Volume>,
-    /// Indexed by node.
+    /// The pending power cut of each node, if any.
     pub(super) triggers: Vec<Option<PowerCutTrigger>>,
-    /// Indexed by node.
+    /// The active disk faults of each node.
     faults: Vec<DiskFaults>,
     unsynced: BTreeMap<FileId, Unsynced>,
 }
 
-/// Device and inode.
+/// Identifies a file by its device and inode numbers.
 pub(super) type FileId = (u64, u64);
 
 /// A file with contents that are not durable.
@@ -56,7 +57,7 @@ struct Unsynced {
     number: u64,
     /// A separate descriptor, which stays valid if the file is renamed.
     file: OwnedFd,
-    /// Oldest first.
+    /// The file's unsynced changes, oldest first.
     changes: Vec<Change>,
 }
 
@@ -180,7 +181,8 @@ impl Disk {
         }
     }
 
-    /// For simulated stores that are not files, such as the raft log.
+    /// A node's active disk faults, for simulated storage that does not use files, such as the raft
+    /// log.
     pub fn faults(&self, node: NodeId) -> &DiskFaults {
         &self.faults[node]
     }
@@ -230,7 +232,7 @@ impl Disk {
 }
 
 impl Unsynced {
-    /// Returns the number of appended bytes that were lost.
+    /// Applies a power failure to this file. Returns the number of appended bytes that were lost.
     fn lose(self, random: &mut Random) -> u64 {
         let length = || rustix::fs::fstat(&self.file).expect("a file in memory").st_size as u64;
         let resize = |length| rustix::fs::ftruncate(&self.file, length).expect("a file in memory");
@@ -267,12 +269,14 @@ pub(super) fn identify(file: BorrowedFd<'_>) -> Option<Stat> {
     })
 }
 
-/// Only regular files are on the disk, unlike pipes, terminals and the descriptors behind sockets.
+/// The `stat` of a regular file. `None` for pipes, terminals and sockets, which are not on the
+/// disk.
 fn regular(file: BorrowedFd<'_>) -> Option<Stat> {
     identify(file).filter(|it| it.kind == FileType::RegularFile)
 }
 
-/// Reopens the file, because the program's descriptor may be write-only, and a duplicate would share its lock.
+/// Reopens the file, because the program's descriptor may be write-only, and a duplicate would
+/// share its lock.
 fn open_again(file: BorrowedFd<'_>) -> OwnedFd {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let flags = OFlags::RDWR | OFlags::CLOEXEC;

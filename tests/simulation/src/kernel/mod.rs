@@ -1,9 +1,11 @@
 //! The simulated kernel: clock, randomness, TCP and disks for the processes of a simulated cluster.
 //!
-//! `system_calls` replaces the C library's functions with these. Nothing here blocks, and everything depends only on
-//! the seed and on the calls that processes make. A history is therefore deterministic, down to each packet.
+//! `system_calls` replaces the C library's functions with these. Nothing here blocks, and
+//! everything depends only on the seed and on the calls that processes make. A history is therefore
+//! deterministic, down to each packet.
 //!
-//! Inside `system_calls::kernel`, system calls go to the real kernel, so this code can use files normally.
+//! Inside `system_calls::kernel`, system calls go to the real kernel, so this code can use files
+//! normally.
 
 mod delays;
 mod disk;
@@ -40,7 +42,7 @@ pub const MILLISECOND: Time = 1_000_000;
 pub const SECOND: Time = 1_000 * MILLISECOND;
 /// The monotonic clock starts well above zero, because programs subtract durations from it.
 const START: Time = 1_000_000 * SECOND;
-/// 2026-01-01 at `START`.
+/// The wall clock time at which the simulation starts: 2026-01-01.
 pub const WALL_AT_START: Time = 1_767_225_600 * SECOND;
 const CLOCK_READS_PER_TURN: u64 = 100_000;
 
@@ -68,7 +70,8 @@ pub struct Kernel {
 /// Whose code makes the system calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Running {
-    /// The test harness, between the turns of processes. Its file operations are durable and never fail.
+    /// The test harness, between the turns of processes. Its file operations are durable and never
+    /// fail.
     History,
     Process,
     /// The destructors of a process that was killed: they must not change its disk.
@@ -83,18 +86,18 @@ pub struct Node {
     /// The machine has no power, so it sends nothing, not even a TCP reset.
     pub off: bool,
     pub power_losses: u64,
-    /// The skew of its wall clock, in nanoseconds.
+    /// The skew of the node's wall clock, in nanoseconds.
     pub wall_ahead: i64,
     /// Wakes the runtime's main future, which ends the process's turn.
     pub scheduler: Option<Waker>,
     /// Set when the process blocks, so that the scheduler runs another one.
     pub idle: bool,
     pub runnable: bool,
-    /// When its `epoll_wait` times out.
+    /// When the process's `epoll_wait` times out.
     wake_at: Option<Time>,
     /// The process waits for its slow disk until this time, and does nothing else.
     busy_until: Time,
-    /// (token, flags) that its next `epoll_wait` returns.
+    /// The (token, flags) events that the process's next `epoll_wait` returns.
     events: Vec<(u64, u32)>,
 }
 
@@ -117,8 +120,8 @@ impl Kernel {
         }
     }
 
-    /// The monotonic clock. It does not advance while a process runs, so that logging cannot change an execution. A
-    /// slow disk advances only the clock of the process that waits for it.
+    /// The monotonic clock. It does not advance while a process runs, so that logging cannot change
+    /// an execution. A slow disk advances only the clock of the process that waits for it.
     pub fn monotonic(&self) -> Time {
         match self.running {
             Running::Process => self.now.max(self.nodes[self.current].busy_until),
@@ -136,7 +139,8 @@ impl Kernel {
         (self.elapsed() + WALL_AT_START).wrapping_add_signed(self.nodes[self.current].wall_ahead)
     }
 
-    /// Lets busy-waiting end: after many clock reads in one turn, each further read advances time slightly.
+    /// Lets busy-waiting end: after many clock reads in one turn, each further read advances time
+    /// slightly.
     pub fn clock_is_read(&mut self) {
         self.clock_reads += 1;
         if self.clock_reads > CLOCK_READS_PER_TURN {
@@ -169,7 +173,8 @@ impl Kernel {
     }
 }
 
-/// 127.0.1.1 is node 0. Should a call ever reach the real kernel, it stays on this machine.
+/// A node's IP address, starting at 127.0.1.1. Loopback keeps traffic on this machine should a call
+/// ever reach the real kernel.
 pub fn address_of(node: NodeId) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 1, node as u8 + 1)
 }

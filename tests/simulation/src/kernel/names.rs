@@ -1,8 +1,8 @@
 //! Simulated directory entries. As in POSIX, they are durable only after their directory is synced.
 //!
-//! Until then, each directory records its changes. A power failure undoes the latest ones: a new file disappears, and a
-//! removed or replaced one reappears. As on a journaling file system, changes persist in order, so a random prefix
-//! survives.
+//! Until then, each directory records its changes. A power failure undoes the latest ones: a new
+//! file disappears, and a removed or replaced one reappears. As on a journaling file system,
+//! changes persist in order, so a random prefix survives.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::{OsStr, OsString};
@@ -15,8 +15,8 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, renameat, statat,
 use super::disk::{FileId, identify};
 use super::{Errno, Kernel, NodeId, Random};
 
-/// The maximum number of unsynced changes per directory. Beyond it, the oldest become durable, as a real disk would
-/// have written them after a few seconds.
+/// The maximum number of unsynced changes per directory. Beyond it, the oldest become durable, as a
+/// real disk would have written them after a few seconds.
 const CHANGES_MAX: usize = 1000;
 
 #[derive(Default)]
@@ -30,10 +30,11 @@ pub(super) struct Names {
 /// A directory with changes that are not durable.
 struct Directory {
     node: NodeId,
-    /// Orders directories by their first change, because inode numbers differ between runs of a history.
+    /// Orders directories by their first change, because inode numbers differ between runs of a
+    /// history.
     number: u64,
     descriptor: OwnedFd,
-    /// Oldest first.
+    /// The directory's unsynced changes, oldest first.
     changes: VecDeque<Change>,
 }
 
@@ -111,8 +112,8 @@ impl Kernel {
         Ok(())
     }
 
-    /// Renames within a directory. A rename across directories fails like one across file systems, because its outcome
-    /// after a power failure is not simulated.
+    /// Renames within a directory. A rename across directories fails like one across file systems,
+    /// because its outcome after a power failure is not simulated.
     pub fn rename(&mut self, from: DirectoryEntry, to: DirectoryEntry) -> Result<(), Errno> {
         self.change_names(from.directory.as_fd())?;
         let id = |place: &DirectoryEntry| identify(place.directory.as_fd()).map(|it| it.id);
@@ -174,7 +175,8 @@ impl Names {
         Ok(kept)
     }
 
-    /// The holding directory for removed files. It must be on the nodes' file system for renames to work.
+    /// The holding directory for removed files. It must be on the nodes' file system for renames to
+    /// work.
     fn attic(&mut self) -> &Path {
         self.attic.get_or_insert_with(|| {
             let path = crate::scratch::path_for_removed_files();
@@ -193,7 +195,8 @@ impl Names {
 }
 
 impl Change {
-    /// Undoes a change. Errors are ignored: they mean that the directory and its contents are already gone.
+    /// Undoes a change. Errors are ignored: they mean that the directory and its contents are
+    /// already gone.
     fn take_back(self, directory: &OwnedFd) {
         match self {
             Self::Made(name) => remove_whole(directory, &name),

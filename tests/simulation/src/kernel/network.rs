@@ -12,7 +12,8 @@ const LOOPBACK: Time = 20_000;
 pub struct Network {
     /// The minimum and maximum one-way latency.
     pub latency: (Time, Time),
-    /// Packet loss per 1,000 packets. TCP retransmits lost packets, so they arrive 200 to 800 ms late.
+    /// Packet loss per 1,000 packets. TCP retransmits lost packets, so they arrive 200 to 800 ms
+    /// late.
     pub losses: u64,
     /// One-way network partitions, as (from, to).
     pub cuts: BTreeSet<(NodeId, NodeId)>,
@@ -32,7 +33,7 @@ pub(super) struct Packet {
     from: NodeId,
     to: NodeId,
     content: Content,
-    /// How often it was retransmitted to a powered-off machine.
+    /// How many times the packet was retransmitted to a powered-off machine.
     tries: u32,
 }
 
@@ -62,7 +63,8 @@ impl Default for Network {
 }
 
 impl Network {
-    /// Drops a powered-off node's packets that a network partition holds or will hold, as it cannot retransmit them.
+    /// Drops a powered-off node's packets that a network partition holds or will hold, as it cannot
+    /// retransmit them.
     pub fn forget_held(&mut self, node: NodeId) {
         self.held.retain(|packet| packet.from != node);
         let cuts = &self.cuts;
@@ -109,7 +111,8 @@ impl Kernel {
         }
     }
 
-    /// Heals all network partitions. Held packets arrive now and in order, which models TCP retransmission.
+    /// Heals all network partitions. Held packets arrive now and in order, which models TCP
+    /// retransmission.
     pub fn heal(&mut self) {
         self.network.cuts.clear();
         for packet in std::mem::take(&mut self.network.held) {
@@ -119,8 +122,9 @@ impl Kernel {
 
     fn deliver(&mut self, packet: Packet) {
         if self.nodes[packet.to].off {
-            // TCP retransmits with exponential backoff. Once the machine is back, it does not know the connection and
-            // sends a reset. If the packet were dropped, the sender would wait forever.
+            // TCP retransmits with exponential backoff. Once the machine is back, it does not know
+            // the connection and sends a reset. If the packet were dropped, the sender would wait
+            // forever.
             let again = self.now + ((200 * MILLISECOND) << packet.tries.min(9));
             let number = self.count();
             let packet = Packet { tries: packet.tries + 1, ..packet };

@@ -1,6 +1,6 @@
 //! Seeded randomness for latencies, scheduling order, and the programs' random numbers.
 
-/// xorshift64*: small, fast, and the same everywhere.
+/// A xorshift64* generator: small, fast, and identical on every platform.
 pub struct Random(u64);
 
 impl Random {
@@ -15,12 +15,12 @@ impl Random {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    /// From 0 to `limit` - 1.
+    /// Returns a random number in `0..limit`.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.next() % limit.max(1)
     }
 
-    /// Both ends included.
+    /// Returns a random number in `low..=high`.
     pub fn between(&mut self, (low, high): (u64, u64)) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }

@@ -1,10 +1,11 @@
 //! Decides which process runs next, and how time passes.
 //!
-//! A process runs until its runtime calls `epoll_wait` with nothing to do; that is one turn. The timeout of that call
-//! sets its wake-up time. When no process can run, time jumps to the next timeout or packet arrival.
+//! A process runs until its runtime calls `epoll_wait` with nothing to do; that is one turn. The
+//! timeout of that call sets its wake-up time. When no process can run, time jumps to the next
+//! timeout or packet arrival.
 //!
-//! A write to a runtime's eventfd (its alarm) makes the process runnable. Otherwise, wake-ups between nodes that share
-//! an in-memory store would be lost.
+//! A write to a runtime's eventfd (its alarm) makes the process runnable. Otherwise, wake-ups
+//! between nodes that share an in-memory store would be lost.
 
 use std::task::Waker;
 
@@ -78,8 +79,8 @@ impl Kernel {
         true
     }
 
-    /// The events for the current node's `epoll_wait`. `Err` means that its turn ends, and the caller must wake the
-    /// scheduler.
+    /// The events for the current node's `epoll_wait`. `Err` means that its turn ends, and the
+    /// caller must wake the scheduler.
     pub fn wait(
         &mut self,
         max: usize,
@@ -88,8 +89,8 @@ impl Kernel {
         let now = self.now;
         let node = &mut self.nodes[self.current];
         if node.busy_until > now {
-            // The process is blocked on a slow disk. Suspend it until global time catches up with its clock, so that
-            // its timers do not fire before the packets that arrive meanwhile.
+            // The process is blocked on a slow disk. Suspend it until global time catches up with
+            // its clock, so that its timers do not fire before the packets that arrive meanwhile.
             (node.idle, node.runnable, node.wake_at) = (true, true, Some(node.busy_until));
             self.running = Running::History;
             return Err(node.scheduler.clone());

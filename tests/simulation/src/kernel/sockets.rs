@@ -43,7 +43,7 @@ struct Socket {
     unread: usize,
     wants_room: bool,
     closed_for_writing: bool,
-    /// The arrival time of its last packet, which later packets must not overtake.
+    /// The arrival time of the socket's last packet, which later packets must not overtake.
     last_arrival: Time,
     /// The API key of the last request sent, if this is a Kafka client's socket.
     api_key: Option<i16>,
@@ -111,7 +111,7 @@ impl Kernel {
         self.socket(descriptor).map(|(_, socket)| (socket.local, socket.remote))
     }
 
-    /// SO_ERROR.
+    /// Returns and clears the socket's pending error, like `SO_ERROR`.
     pub fn take_error(&mut self, descriptor: c_int) -> Result<Option<Errno>, Errno> {
         Ok(self.socket(descriptor)?.1.error.take())
     }
@@ -181,8 +181,8 @@ impl Kernel {
 
     /// `epoll_ctl` for a simulated socket. `None` deregisters it.
     ///
-    /// Existing readiness is reported immediately, as by real epoll. A registration belongs to the node, not to the
-    /// epoll descriptor, because mio duplicates that descriptor.
+    /// Existing readiness is reported immediately, as by real epoll. A registration belongs to the
+    /// node, not to the epoll descriptor, because mio duplicates that descriptor.
     pub fn watch(&mut self, descriptor: c_int, token: Option<u64>) -> Result<(), Errno> {
         let (id, socket) = self.socket(descriptor)?;
         let (node, before) = (socket.node, std::mem::replace(&mut socket.token, token));
@@ -206,7 +206,8 @@ impl Kernel {
         Ok(())
     }
 
-    /// Drops a token's pending events. A token is a pointer into the runtime, which may be freed after deregistration.
+    /// Drops a token's pending events. A token is a pointer into the runtime, which may be freed
+    /// after deregistration.
     fn forget_events(&mut self, node: NodeId, token: Option<u64>) {
         self.nodes[node].events.retain(|(other, _)| Some(*other) != token);
     }

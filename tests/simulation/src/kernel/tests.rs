@@ -1,5 +1,5 @@
-//! Tests of the simulated kernel's guarantees. They are the first to fail if tokio, mio or std start using other system
-//! calls.
+//! Tests of the simulated kernel's guarantees. They are the first to fail if tokio, mio or std
+//! start using other system calls.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -313,7 +313,7 @@ fn a_kill_keeps_what_was_written_and_a_power_cut_what_was_synced() {
         assert_eq!(fs::read_to_string(&path).unwrap(), "SYNced and more");
         world.cut_power(0);
         let left = fs::read_to_string(&path).unwrap();
-        // The length may have reached the disk before the bytes.
+        // Ignore trailing zeros: the file's new length may have reached the disk before its data.
         let bytes = left.trim_end_matches('\0');
         let is_possible = bytes == "synced" || bytes.starts_with("SYNced");
         assert!(is_possible && " and more".starts_with(&bytes[6..]), "{left}");

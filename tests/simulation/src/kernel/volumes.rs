@@ -16,9 +16,9 @@ const AMPLE: DiskSpace = DiskSpace { total_bytes: 1 << 40, free_bytes: 1 << 39 }
 pub struct Volume {
     /// The capacity in bytes. Deleting files frees space.
     pub size: Option<u64>,
-    /// Whether it has ever had a capacity limit or has failed.
+    /// Whether the log directory has ever had a capacity limit or has failed.
     pub was_limited: bool,
-    /// Every change fails with EIO.
+    /// Whether every modification in the log directory fails with EIO.
     pub has_failed: bool,
     /// Since when appends to its logs have failed for lack of space.
     pub full_since: Option<Time>,
@@ -28,7 +28,7 @@ pub struct Volume {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
     Roll,
-    /// Includes rewriting a segment to repair it.
+    /// Log compaction, or rewriting a segment to repair it.
     Compaction,
     Move,
 }
@@ -36,14 +36,14 @@ pub enum Activity {
 /// A power cut that waits for a broker to start an activity.
 #[derive(Clone, Copy)]
 pub struct PowerCutTrigger {
-    /// None once the activity has started.
+    /// The broker activity to wait for. `None` once it has started.
     pub activity: Option<Activity>,
     /// How many disk operations succeed after the activity starts.
     pub changes: u32,
 }
 
 impl Kernel {
-    /// `directory` is relative to the working directory.
+    /// The fault state of a log directory, whose path is relative to the working directory.
     pub fn volume(&mut self, directory: &Path) -> &mut Volume {
         self.disk.volumes.entry(directory.to_owned()).or_default()
     }
@@ -87,7 +87,8 @@ impl Kernel {
         self.disk.triggers[node] = trigger;
     }
 
-    /// Starts the trigger's countdown if the name of a new file or directory shows that its activity has begun.
+    /// Starts the trigger's countdown if the name of a new file or directory shows that its
+    /// activity has begun.
     pub(super) fn created(&mut self, name: &str) {
         let activity = match name {
             _ if name.ends_with(".log") && name != "00000000000000000000.log" => Activity::Roll,
@@ -100,8 +101,8 @@ impl Kernel {
         }
     }
 
-    /// Called before each disk modification. Fails once the power is cut. The process then has no disk or network
-    /// access until it yields and is killed.
+    /// Called before each disk modification. Fails once the power is cut. The process then has no
+    /// disk or network access until it yields and is killed.
     pub fn check_power(&mut self) -> Result<(), Errno> {
         let trigger = &mut self.disk.triggers[self.current];
         if let Some(PowerCutTrigger { activity: None, changes }) = trigger {

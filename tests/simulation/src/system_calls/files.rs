@@ -7,8 +7,8 @@ use libc::{c_int, c_void, size_t, ssize_t};
 use super::{answer, kernel};
 use crate::kernel::{Errno, Kernel, Running};
 
-/// Runs a change through the running process's simulated disk. `None` if this thread has no simulated kernel, or the
-/// test harness makes the change.
+/// Runs a change through the running process's simulated disk. `None` if this thread has no
+/// simulated kernel, or the test harness makes the change.
 pub(super) fn on_disk<T>(
     work: impl FnOnce(&mut Kernel) -> Result<T, Errno>,
 ) -> Option<Result<T, Errno>> {
@@ -22,7 +22,8 @@ pub(super) fn on_disk<T>(
 
 /// Borrows the caller's descriptor for one system call.
 fn borrow<'a>(descriptor: c_int) -> Result<BorrowedFd<'a>, Errno> {
-    // SAFETY: the caller keeps the descriptor open during the call, and negative values are rejected.
+    // SAFETY: the caller keeps the descriptor open during the call, and negative values are
+    // rejected.
     if descriptor < 0 {
         Err(Errno::BADF)
     } else {
@@ -30,8 +31,8 @@ fn borrow<'a>(descriptor: c_int) -> Result<BorrowedFd<'a>, Errno> {
     }
 }
 
-/// A write to a runtime's eventfd wakes it. The standard streams bypass the simulated disk, even if they are redirected
-/// to files.
+/// Replaces libc's `write`. Writing to a runtime's eventfd wakes it. The standard streams bypass
+/// the simulated disk, even if they are redirected to files.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(descriptor: c_int, from: *const c_void, length: size_t) -> ssize_t {
     if kernel(|kernel| kernel.ring(descriptor)) == Some(true) {

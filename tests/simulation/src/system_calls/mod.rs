@@ -1,9 +1,10 @@
-//! Replaces the C library's functions for system calls, so that tokio, mio, std, hyper and all other code reach
-//! the simulated kernel. On a thread without one, these functions make the real system call.
+//! Replaces the C library's functions for system calls, so that tokio, mio, std, hyper and all
+//! other code reach the simulated kernel. On a thread without one, these functions make the real
+//! system call.
 //!
-//! That works because an executable's own symbols take precedence over those of a shared library. Each function has the
-//! signature and the contract of the one that it replaces, so callers guarantee that each pointer is valid for the
-//! length that they pass.
+//! That works because an executable's own symbols take precedence over those of a shared library.
+//! Each function has the signature and the contract of the one that it replaces, so callers
+//! guarantee that each pointer is valid for the length that they pass.
 //!
 //! rustix makes system calls without the C library. The servers use it only to read files at a
 //! position, and for facts about the machine; both may reach the real kernel.
@@ -15,8 +16,8 @@ use libc::{c_void, ssize_t};
 
 use crate::kernel::{Errno, Kernel};
 
-/// Makes the real system call. Use only calls that every architecture has: arm64 lacks the legacy ones, such as
-/// `mkdir`.
+/// Makes the real system call. Use only calls that every architecture has: arm64 lacks the legacy
+/// ones, such as `mkdir`.
 macro_rules! real {
     ($number:ident, $($argument:expr),*) => {{
         // SAFETY: the arguments are the caller's own, and the kernel checks them.
@@ -37,7 +38,8 @@ thread_local! {
     static KERNEL: Cell<*mut Kernel> = const { Cell::new(null_mut()) };
 }
 
-/// Boots a kernel for this thread. It is never freed, because destructors may still make system calls.
+/// Boots a kernel for this thread. It is never freed, because destructors may still make system
+/// calls.
 pub fn boot(kernel: Kernel) {
     KERNEL.set(Box::into_raw(Box::new(kernel)));
 }
@@ -56,7 +58,8 @@ pub fn kernel<T>(work: impl FnOnce(&mut Kernel) -> T) -> Option<T> {
         return None;
     }
     let _back = Back(kernel);
-    // SAFETY: the pointer comes from `boot`, is never freed, and is exclusive until `Back` restores it.
+    // SAFETY: the pointer comes from `boot`, is never freed, and is exclusive until `Back` restores
+    // it.
     Some(work(unsafe { &mut *kernel }))
 }
 

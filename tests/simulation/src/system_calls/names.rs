@@ -19,8 +19,8 @@ unsafe fn place(directory: c_int, path: *const c_char) -> Result<DirectoryEntry,
     DirectoryEntry::find(base, OsStr::from_bytes(path.to_bytes()).as_ref())
 }
 
-/// `open64` and `openat64` are variadic in C. A fixed signature works because an omitted mode is never used, and the
-/// supported ABIs pass variadic and fixed integer arguments alike.
+/// `open64` and `openat64` are variadic in C. A fixed signature works because an omitted mode is
+/// never used, and the supported ABIs pass variadic and fixed integer arguments alike.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
     // SAFETY: the caller passes a path.

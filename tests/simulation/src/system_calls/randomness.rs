@@ -9,10 +9,11 @@ use libc::{c_uint, c_void, size_t, ssize_t};
 use super::kernel;
 use crate::kernel::Random;
 
-/// The seed for calls before the kernel boots and from other threads, so that these are deterministic too.
+/// The seed for calls before the kernel boots and from other threads, so that these are
+/// deterministic too.
 static OUTSIDE: AtomicU64 = AtomicU64::new(1);
 
-/// Resets that seed, so that a history does not depend on what the process did before.
+/// Resets the `OUTSIDE` seed, so that a run does not depend on what the process did before.
 pub fn start_over() {
     OUTSIDE.store(1, Relaxed);
 }

@@ -1,4 +1,4 @@
-//! TCP over IPv4. Sockets of other kinds are real ones.
+//! Replaces libc's socket calls. Only TCP over IPv4 is simulated; other sockets are real.
 
 use std::mem::MaybeUninit;
 use std::net::SocketAddrV4;

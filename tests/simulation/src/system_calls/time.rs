@@ -1,4 +1,4 @@
-//! Clocks, and sleeping.
+//! Replaces libc's clock and sleep functions with simulated time.
 
 use libc::{c_int, timespec};
 
@@ -17,7 +17,8 @@ unsafe extern "C" fn clock_gettime(clock: c_int, to: *mut timespec) -> c_int {
     0
 }
 
-/// Returns immediately, because all nodes share this thread. The log cleaner's IO throttling thus has no effect.
+/// Returns immediately, because all nodes share this thread. The log cleaner's IO throttling thus
+/// has no effect.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_nanosleep(
     clock: c_int,

@@ -1,4 +1,4 @@
-//! epoll. A process that blocks here yields to the scheduler.
+//! Replaces libc's epoll calls. A process that blocks in them yields to the scheduler.
 
 use libc::{c_int, epoll_event};
 
@@ -19,7 +19,8 @@ unsafe extern "C" fn epoll_wait(
         Some(Ok(events)) => {
             for (at, (token, flags)) in events.iter().enumerate() {
                 let event = epoll_event { events: *flags, u64: *token };
-                // SAFETY: the caller's buffer holds `max` events, and `wait` returns at most that many.
+                // SAFETY: the caller's buffer holds `max` events, and `wait` returns at most that
+                // many.
                 unsafe { to.add(at).write(event) };
             }
             events.len() as c_int

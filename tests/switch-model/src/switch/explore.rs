@@ -120,7 +120,8 @@ impl Model for Switch {
         if world.broken > 0 {
             return Some(BROKEN[world.broken as usize]);
         }
-        // A lost or restored ensemble may still claim to be serving. Controllers must ignore that claim.
+        // A lost or restored ensemble may still claim to be serving. Controllers must ignore that
+        // claim.
         let newest = world.stores.iter().map(|store| store.mode.generation).max();
         let counts = |s: usize| {
             !(self.bounds.recovery || self.bounds.old_ensemble)
@@ -176,7 +177,8 @@ impl Model for Switch {
     }
 
     fn canonical(&self, world: &World) -> World {
-        // Only the stores refer to controllers, so sorting them with what they lead is enough.
+        // Sort the controllers by their state and the stores that they lead: nothing else refers to
+        // them.
         let leads = |c: usize| world.stores.map(|store| store.leader == c as u8);
         let mut order = [0, 1, 2];
         order.sort_by_key(|c| (world.controllers[*c], leads(*c)));

@@ -1,8 +1,9 @@
-//! Models a mode switch with three controllers, an ensemble, raft groups, and brokers that follow the metadata.
+//! Models a mode switch with three controllers, an ensemble, raft groups, and brokers that follow
+//! the metadata.
 //!
-//! Controller decisions come from the production code in `metadata::switch`, and `Rules` selects those that a mutant
-//! ignores. This module defines the state, `steps` the transitions, `explore` the invariants, and `worlds` the
-//! configurations and mutants.
+//! Controller decisions come from the production code in `metadata::switch`, and `Rules` selects
+//! those that a mutant ignores. This module defines the state, `steps` the transitions, `explore`
+//! the invariants, and `worlds` the configurations and mutants.
 
 mod explore;
 mod steps;
@@ -36,7 +37,7 @@ impl ModeRecord {
         }
     }
 
-    /// The record, unless the store is empty.
+    /// The store's mode record, or `None` if the store is empty.
     fn stored(self) -> Option<Record> {
         (self.generation > 0).then(|| self.record())
     }
@@ -58,7 +59,7 @@ impl Controller {
             generation: self.generation.into(),
             home: Name(self.home),
             target: (self.target != NONE).then_some(Name(self.target)),
-            // Here a recovery raises the generation itself.
+            // Unused in this model, where a recovery raises the generation directly.
             lost_before: 0,
         }
     }
@@ -66,27 +67,30 @@ impl Controller {
 
 const CONTROLLERS: usize = 3;
 const BROKERS: usize = 2;
-/// Store 0 is the ZooKeeper ensemble. The others are raft groups, in bootstrap order.
+/// The number of metadata stores. Store 0 is the ensemble, and the others are raft groups in
+/// bootstrap order.
 const STORES: usize = 3;
 const ENSEMBLE: u8 = 0;
 
-/// No store, or no controller.
+/// The sentinel id for no store or no controller.
 const NONE: u8 = 9;
-/// The image of a copy that was interrupted half way. Real images are numbered from 1.
+/// The image number of a partially copied metadata image. Complete images are numbered from 1.
 const TORN: u8 = 0;
 
-/// The durable record that determines which store serves. Generation 0 means that the store is empty.
+/// The durable record that determines which store serves. Generation 0 means that the store is
+/// empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct ModeRecord {
     generation: u8,
-    /// The store that serves.
+    /// The active metadata store.
     serves: u8,
-    /// The store that is being prepared.
+    /// The target store of a switch in progress.
     next: u8,
 }
 
-/// A position in the metadata history. An image is represented by its number of changes. Each change builds on the
-/// previous one, so equal numbers mean equal images, unless there was an illegal commit, which the model checks for.
+/// A position in the metadata history. An image is represented by its number of changes. Each
+/// change builds on the previous one, so equal numbers mean equal images, unless there was an
+/// illegal commit, which the model checks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Position {
     generation: u8,
@@ -102,8 +106,8 @@ struct Store {
     leader: u8,
     /// While this store is a target: the source position that its leader has copied.
     copied: Position,
-    /// The newest image that any leader of this target has confirmed. A confirmation may arrive arbitrarily late, even
-    /// from a deposed leader.
+    /// The newest image that any leader of this target has confirmed. A confirmation may arrive
+    /// arbitrarily late, even from a deposed leader.
     confirmed: u8,
 }
 
@@ -123,25 +127,26 @@ enum Act {
     /// A change has been sent to the store.
     Changing,
     Frozen,
-    /// The record of the commit point has been sent to the store.
+    /// The record that commits the switch has been sent to the store.
     Switching,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Controller {
     life: Life,
-    /// With `home`, the hint on its disk: the last known serving store and its generation.
+    /// The generation of `home`, the last serving store that this controller knows. Both are on its
+    /// disk.
     generation: u8,
     home: u8,
-    /// The other store that it has open: one that is prepared, or that its home names as
-    /// successor.
+    /// The second store that the controller has open: a switch's target, or the successor of
+    /// `home`.
     target: u8,
     act: Act,
-    /// With `image` and `next`, the in-memory state of an active controller.
+    /// The active controller's term. Like `image` and `next`, it is kept only in memory.
     term: u8,
     image: u8,
     next: u8,
-    /// Only for the mutant that watches after it has read. 0: must read, 1: has read, 2:
+    /// The progress of the mutant that sets its watch after reading. 0: must read, 1: has read, 2:
     /// watches.
     watch: u8,
 }
@@ -160,7 +165,7 @@ pub(crate) struct World {
     aborts_left: u8,
     /// The violated invariant, as an index into `BROKEN`.
     broken: u8,
-    /// A constant copy of the rule in `Rules`.
+    /// The value of `Rules::generation_ends_term`, which is constant during an exploration.
     generation_ends_term: bool,
 }
 
@@ -168,20 +173,21 @@ pub(crate) struct World {
 #[derive(Clone, Copy)]
 struct Bounds {
     begins_in: u8,
-    /// Brokers only receive metadata here, so one represents any number of them.
+    /// The number of brokers. They only receive metadata here, so one represents any number of
+    /// them.
     brokers: usize,
     switches: u8,
     changes: u8,
     /// The total number of crashes, expired sessions and spurious elections.
     faults: u8,
-    /// Whether one crash may be permanent. If so, progress requires only an active controller. Otherwise a planned
-    /// switch must also complete.
+    /// Whether one crash may be permanent. If so, progress requires only an active controller.
+    /// Otherwise a planned switch must also complete.
     for_ever: bool,
     aborts: u8,
     /// The ensemble may be shut down after a switch to raft.
     ensemble_goes: bool,
-    /// The ensemble may be lost around the commit point. An operator promotes the target with `janus mode recover`, and
-    /// the ensemble may still return.
+    /// The ensemble may be lost around the commit point. An operator promotes the target with
+    /// `janus mode recover`, and the ensemble may still return.
     recovery: bool,
     /// Start in raft mode, with an ensemble restored from a backup that predates the switch.
     old_ensemble: bool,
@@ -189,15 +195,16 @@ struct Bounds {
     target_forgets: bool,
 }
 
-/// The safety rules of the switch. `Rules::new()` enables all of them, and mutants disable individual ones.
+/// The safety rules of the switch. `Rules::new()` enables all of them, and mutants disable
+/// individual ones.
 #[derive(Clone, Copy)]
 struct Rules {
-    /// Step 6 compares the target with the source's final state, and writes the delta.
+    /// Before it serves, the target is compared with the source's final state, and gets the delta.
     finish_compares: bool,
-    /// The position of the copy is written with it, so that a new leader of the target knows
+    /// Copied metadata is stored with its source position, so that a new leader of the target knows
     /// it.
     copy_keeps_position: bool,
-    /// The hint on disk names the target, too, before it is opened.
+    /// A controller records the target store on its disk before opening it.
     hint_names_target: bool,
     /// The source stays open until the target serves.
     source_stays_open: bool,
@@ -205,9 +212,9 @@ struct Rules {
     changes_check_generation: bool,
     /// Stores reject an older generation's request to become a target or to serve.
     copies_check_generation: bool,
-    /// The commit point is a record in the source.
+    /// A switch is committed by a record in the source store that names its successor.
     names_successor: bool,
-    /// The commit point waits until the target has confirmed the image.
+    /// A switch is committed only after the target store has confirmed the metadata image.
     confirm: bool,
     /// A confirmation identifies its target store.
     confirmation_names_target: bool,
@@ -217,15 +224,17 @@ struct Rules {
     unknown_reloads: bool,
     /// A store's leader becomes active only if the store's own `ModeRecord` names it as serving.
     mode_names_store: bool,
-    /// A controller serves no store whose `ModeRecord` is older than its own hint.
+    /// A controller serves no store whose `ModeRecord` is older than the generation on its own
+    /// disk.
     hint_outranks_store: bool,
-    /// `janus mode recover` raises the hint of every controller before the target serves.
+    /// `janus mode recover` raises the generation on every controller's disk before the target
+    /// serves.
     recovery_tells_all: bool,
     /// Watches are set before reading.
     watch_first: bool,
     /// Brokers reject metadata that is older than their own.
     brokers_compare: bool,
-    /// Epochs have a generation.
+    /// Controller epochs include the store generation.
     generations: bool,
     /// A controller that learns of a newer generation resigns, even if the store is the same.
     generation_ends_term: bool,
@@ -286,8 +295,8 @@ impl World {
         it.life == Life::Up && (it.home == s || it.target == s)
     }
 
-    /// Whether the store can elect, commit and be read. A raft group needs a majority of the controllers to have it
-    /// open.
+    /// Whether the store can elect, commit and be read. A raft group needs a majority of the
+    /// controllers to have it open.
     fn available(&self, s: u8) -> bool {
         if s == ENSEMBLE {
             return !self.ensemble_off;
@@ -308,7 +317,8 @@ impl World {
         Position { generation: it.generation, term: it.term, image: it.image }
     }
 
-    /// Updates the controller's hint from an observation, and closes the stores that it no longer needs.
+    /// Updates the controller's record of the serving store, and closes the stores that it no
+    /// longer needs.
     fn learn(&mut self, c: u8, seen: Seen<'_, Name>) {
         let hint = self.controllers[c as usize].hint().learn(seen);
         self.remember(c, &hint);
@@ -352,7 +362,7 @@ impl World {
         self.forget(c);
     }
 
-    /// Watches on the `ModeRecord` of a store fire.
+    /// Fires the watches on the `ModeRecord` of store `s`.
     fn mode_changed(&mut self, s: u8) {
         for it in &mut self.controllers {
             if it.home == s && it.watch == 2 {

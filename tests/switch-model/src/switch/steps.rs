@@ -18,7 +18,7 @@ impl Switch {
         world.available(it.home) && store.term == it.term && store.image == it.image && generation
     }
 
-    /// What an active controller does.
+    /// Passes each possible step of the active controller `c` to `take`.
     pub(super) fn lead(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         let (home, store) = (it.home, world.stores[it.home as usize]);
@@ -75,7 +75,7 @@ impl Switch {
             }
         }
 
-        // Step 1, and aborting it.
+        // Step 1: plan a switch, or abort it.
         let leads = self.accepts(world, c) && (store.leader == c || !rules.abort_waits);
         let decides = matches!(it.act, Act::Serving | Act::Frozen)
             || (it.act == Act::Switching && !rules.abort_waits);
@@ -110,7 +110,7 @@ impl Switch {
             take(Kind::Outside, "somebody aborts: {c} takes `next` out of {s}", next);
         }
 
-        // Steps 4 and 5.
+        // Steps 4 and 5: freeze metadata changes and commit the switch.
         if it.act == Act::Serving && it.next != NONE {
             take(Kind::Program, "4. {c} stops deciding", changed(Act::Frozen));
         }
@@ -162,8 +162,8 @@ impl Switch {
             take(Kind::Program, Step { text, controller: t, store: target }, next);
         };
 
-        // Step 2: copy from any controller that claims to be active with this store as its target. It may have been
-        // deposed without knowing it.
+        // Step 2: copy from any controller that claims to be active with this store as its target.
+        // It may have been deposed without knowing it.
         for a in 0..CONTROLLERS as u8 {
             let active = world.controllers[a as usize];
             let position = world.position(a);
@@ -245,7 +245,8 @@ impl Switch {
             }
         };
 
-        // Read the home store's record, which may name a target or a successor.
+        // Read the mode record of the last known serving store. It may name a target or a
+        // successor.
         if it.act == Act::Standby && world.available(it.home) && home.generation >= it.generation {
             if rules.watch_first || it.watch == 0 {
                 let mut next = *world;
@@ -272,7 +273,7 @@ impl Switch {
             next.learn(c, Seen::Target(&mode.record()));
             take("{c} sees that {s} serves, or did", it.target, next);
         }
-        // Peers that know of a newer generation.
+        // Learn of a newer store generation from other controllers.
         for peer in world.controllers.iter().filter(|peer| peer.life == Life::Up) {
             let mut next = *world;
             next.learn(c, Seen::Peer(&peer.hint()));
@@ -304,7 +305,7 @@ impl Switch {
                 (true, true) => it.hint().serves(store.mode.stored().as_ref()),
                 (true, false) => store.mode.serves == s,
             };
-            // A mutant that trusts any store treats its target as its home store.
+            // A mutant that trusts any store treats the switch's target as the serving store.
             let at_home = s == it.home || !rules.mode_names_store || !rules.hint_outranks_store;
             let idle = it.act == Act::Standby || it.home != s;
             if store.leader == c && at_home && serves && idle && world.available(s) {
@@ -320,8 +321,8 @@ impl Switch {
         }
     }
 
-    /// Loses the ensemble while the commit point's record is in flight or after it is committed, and recovers from the
-    /// target.
+    /// Loses the ensemble while the commit point's record is in flight or after it is committed,
+    /// and recovers from the target.
     pub(super) fn recover(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
         let mut take = |kind, text, next| take(kind, Step { text, controller: 0, store: 1 }, next);
         let [ensemble, copy, _] = world.stores;
@@ -360,7 +361,8 @@ impl Switch {
         }
     }
 
-    /// A target loses all of its copy, or the newest change. Its confirmations are still in transit.
+    /// Makes a target store lose all copied metadata, or the newest change, while its confirmations
+    /// are still in transit.
     pub(super) fn forget_copy(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
         for (store, s) in world.stores.into_iter().zip(0..) {
             if world.faults_left == 0 || store.mode.next != s {

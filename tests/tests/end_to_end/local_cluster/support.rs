@@ -21,7 +21,7 @@ impl Folder {
         self.folder.path().join("data")
     }
 
-    /// `janus WORDS --data DIR`
+    /// Builds a `janus` command for this cluster: `janus WORDS --data DIR`.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = janus(line);
         command.arg("--data").arg(self.data());
@@ -41,7 +41,7 @@ impl Folder {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("janus {line}: {error}: {text}"))
     }
 
-    /// `janus status -o json`, of a cluster in any state.
+    /// The output of `janus status -o json`, even if the cluster is unhealthy.
     pub(crate) fn status(&self) -> Value {
         let output = self.command("status -o json").output().unwrap();
         let parsed = serde_json::from_slice(&output.stdout);

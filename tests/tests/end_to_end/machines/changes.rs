@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use tests::{Machines, Mode, eventually, host, with_secured_machines_in};
 
-/// Returns the warnings.
+/// Runs `janus deploy update` with `flags`, and returns its warnings.
 fn update(machines: &Machines, flags: &str) -> String {
     let update = machines.janus(&format!("deploy update {flags} --out"));
     update.argument(machines.deployment()).run().success().stderr

@@ -11,7 +11,7 @@ const BROKER: &str = "janus-broker";
 const CONTROLLER: &str = "janus-controller";
 const ALL: &[usize] = &[1, 2, 3];
 
-/// An operator with the manual and the variables that it asks for.
+/// A simulated operator, who runs the manual's commands with the shell variables that they need.
 struct Operator<'a> {
     machines: &'a Machines,
     variables: Vec<(&'static str, String)>,
@@ -75,7 +75,8 @@ impl<'a> Operator<'a> {
         operator
     }
 
-    /// `targets` has the machines for each step that runs on machines. Returns the last output.
+    /// Runs runbook steps and returns the last output. `targets` lists the machines for each step
+    /// that runs on a server's machine.
     fn follow(&self, steps: &[Example], targets: &[&[usize]]) -> String {
         let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
         let shell = || {
@@ -153,8 +154,8 @@ impl<'a> Operator<'a> {
 
     fn recover_quorum(&self) {
         let mut steps = steps(RECOVERY, "Lost quorum");
-        // The manual shows a recovery from a broker's copy. That of the surviving controller may be
-        // newer.
+        // Accept either output: the manual recovers from a broker's copy of the metadata, but the
+        // surviving controller's may be newer.
         let of_broker = std::mem::take(&mut steps[2].shown);
         let of_controller = of_broker
             .replace("no responding broker had received", "only lost or silent servers had");
@@ -228,7 +229,8 @@ fn soak_lost_disk_lost_password_and_lost_machines() {
     with_operator(Mode::Raft, "soak_lost_disk_lost_password_and_lost_machines", |operator| {
         operator.lose(&[2], BROKER);
         let mut lost_disk = steps(RECOVERY, "Lost disk");
-        // The disk had no last in-sync replica, so step 3 leads to step 6.
+        // Skip to step 6 of the runbook, as step 3 directs when the disk had no last in-sync
+        // replica.
         lost_disk.drain(2..5);
         operator.follow(&lost_disk, &[&[2], ALL]);
         operator.verify();

@@ -23,7 +23,7 @@ fn soak_servers_of_a_lower_level_block_finalizing_and_are_then_locked_out() {
             operator.finalize();
             operator.administer(&new);
             operator.start_outdated_servers();
-            // The lockout must also hold in a store that a switch has prepared.
+            // Switch modes: old servers must also be locked out of the new metadata store.
             operator.switch_mode();
             operator.start_outdated_servers();
         });
@@ -44,7 +44,8 @@ impl Operator<'_> {
             self.switch_mode();
         }
         self.restart(self.new, &BROKERS[2..]);
-        // A new broker forwards the request to a controller that cannot decode it.
+        // Elect an old controller, which cannot decode the finalize request that a new broker
+        // forwards.
         self.elect(102);
         let remote = format!("features finalize --bootstrap {}", self.cluster.bootstrap);
         let error = self.cluster.janus(&remote).run().failure(1);

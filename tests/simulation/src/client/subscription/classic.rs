@@ -1,4 +1,5 @@
-//! The classic protocol with eager rebalancing: a member gives up all partitions before it joins again.
+//! The classic protocol with eager rebalancing: a member gives up all partitions before it joins
+//! again.
 
 use std::collections::BTreeSet;
 

@@ -18,7 +18,8 @@ impl Subscriber<'_> {
     pub(super) async fn consumer_heartbeat(&mut self) -> Result<(), Failure> {
         let (epoch, before) = (self.epoch, self.owned.clone());
         self.exchange_heartbeat().await?;
-        // The second response can revoke more, which the member still owns until it has acknowledged that too.
+        // Remember what is acknowledged now: the second response may revoke more partitions, which
+        // the member owns until it has acknowledged that too.
         let acknowledged = self.owned.clone();
         if acknowledged != before {
             self.exchange_heartbeat().await?;

@@ -1,6 +1,7 @@
 //! A group member that owns partitions, with the classic protocol or that of KIP-848.
 //!
-//! A member stays past `stay_ms` until every partition has an owner, which verifies that the rebalance completes.
+//! A member stays past `stay_ms` until every partition has an owner, which verifies that the
+//! rebalance completes.
 
 mod classic;
 mod consumer;
@@ -30,11 +31,11 @@ struct Subscriber<'a> {
     /// The member epoch or generation, or 0 if the member has to join.
     epoch: i32,
     owned: BTreeSet<LogId>,
-    /// The coordinator must not evict it before this time.
+    /// The earliest time at which the coordinator may evict this member.
     session_end: Time,
     /// Whether the next heartbeat may omit the fields that have not changed.
     is_in_sync: bool,
-    /// The partitions of the topic when it last joined with the classic protocol.
+    /// The topic's partitions at this member's last JoinGroup (classic protocol).
     known_partitions: Vec<LogId>,
 }
 
@@ -72,7 +73,7 @@ impl Client {
         let attempt = async |it: &mut Self| match accept(
             first(it.wire.ask_any(&request, 3).await?.results)?.error_code,
         ) {
-            // An earlier attempt has succeeded.
+            // Treat this as success: an earlier attempt has already added the partitions.
             Err(Failure::Refused(ErrorCode::InvalidPartitions)) => Ok(()),
             result => result,
         };
@@ -87,7 +88,7 @@ impl Subscriber<'_> {
         let Member { group, kind, stay_ms, .. } = self.config;
         let until = now() + stay_ms * MILLISECOND;
         self.client.evidence.borrow_mut().group(group).changed = now();
-        // A recovery from an old copy of the metadata can disable the consumer protocol.
+        // Enable `group.version` in every round: a recovery from outdated metadata can disable it.
         while *kind == MemberKind::Classic || self.client.enable(GROUP_VERSION, 1).await {
             let result = match kind {
                 MemberKind::Classic => self.classic_heartbeat().await,
@@ -158,7 +159,7 @@ impl Subscriber<'_> {
         }
     }
 
-    /// The group must reject this offset commit.
+    /// Sends an offset commit with a fenced `epoch`, and checks that the group rejects it.
     async fn check_fenced_commit(&mut self, partition_index: i32, epoch: i32) {
         let Member { group, topic, .. } = self.config;
         let partitions =
@@ -191,7 +192,7 @@ impl Subscriber<'_> {
         }
     }
 
-    /// The coordinator has confirmed `partitions` in response to a request that was sent at `sent`.
+    /// Records that this member owns `partitions`, and restarts its session from the time `sent`.
     fn own(&mut self, partitions: BTreeSet<LogId>, sent: Time) {
         if partitions != self.owned {
             let indexes: Vec<i32> = partitions.iter().map(|it| it.1).collect();

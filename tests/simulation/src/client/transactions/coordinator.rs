@@ -33,7 +33,8 @@ impl Producer<'_> {
         let is_known = self.client.evidence.borrow().transactions.producer_ids.get(&id)
             == Some(&self.config.id);
         if !is_known {
-            // The coordinator has persisted the duplicate id, so a retry cannot help.
+            // Treat a duplicate producer id as fatal: the coordinator has persisted it, so a retry
+            // cannot help.
             self.client
                 .check_producer_id(id)
                 .map_err(|_| Failure::Refused(ErrorCode::InvalidProducerIdMapping))?;

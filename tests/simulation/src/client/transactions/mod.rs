@@ -1,6 +1,7 @@
 //! A transactional producer of either protocol.
 //!
-//! It recovers from errors in every way that real applications do: it retries, aborts, bumps its epoch or restarts.
+//! It recovers from errors in every way that real applications do: it retries, aborts, bumps its
+//! epoch or restarts.
 
 mod coordinator;
 mod offsets;
@@ -20,7 +21,7 @@ use crate::history::{Operation, TransactionalProducer, Trouble};
 use crate::judge::{LogId, Transaction, now};
 use crate::kernel::{MILLISECOND, Random, Time};
 
-/// Short, so that a retry often overtakes the first attempt.
+/// The producer's request timeout. It is short, so that a retry often overtakes the first attempt.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
 const BACKOFF_MAX: Duration = Duration::from_millis(400);
 const TRANSACTION_TOPIC: &str = "__transaction_state";
@@ -32,7 +33,7 @@ struct Producer<'a> {
     random: Random,
     coordinator: Option<i32>,
     session: Session,
-    /// The current transaction, as an index into the evidence.
+    /// The index of the current transaction in the checker's list, `Transactions::all`.
     transaction: usize,
     /// Whether a request got no response. It may take effect at any time.
     has_lost_request: bool,
@@ -45,7 +46,8 @@ struct Session {
     id: i64,
     epoch: i16,
     sequences: BTreeMap<LogId, i32>,
-    /// An EndTxn with this epoch may still be in flight.
+    /// Whether an EndTxn with this epoch may still be in flight, and so end a later transaction
+    /// early.
     may_tear: bool,
 }
 
@@ -107,7 +109,8 @@ impl Producer<'_> {
                 self.tell(format!("failed: {failure}"));
                 self.check_failure(failure, started);
                 if is_fenced(failure) {
-                    // Back off, or two producers with the same transactional id would keep fencing each other.
+                    // Back off, or two producers with the same transactional id would keep fencing
+                    // each other.
                     self.pause().await;
                 }
                 self.recover().await?;
@@ -116,8 +119,8 @@ impl Producer<'_> {
                 && self.has_lost_request
                 && left > 0
             {
-                // Offset commits have no sequence numbers: only a new epoch keeps a late one out of the next
-                // transaction.
+                // Restart to get a new epoch. Offset commits have no sequence numbers, so nothing
+                // else keeps a delayed one out of the next transaction.
                 self.restart().await?;
             }
         }
@@ -159,7 +162,8 @@ impl Producer<'_> {
         Ok(())
     }
 
-    /// Leaves the producer with a new epoch, since the sequence numbers of the old one are unknown.
+    /// Recovers from a failed transaction with a new producer epoch, because the sequence numbers
+    /// of the old one are unknown.
     async fn recover(&mut self) -> Result<(), Failure> {
         if self.record(|it| it.commit_requested.is_none()) && self.random.below(4) > 0 {
             let abort = async |it: &mut Self| it.end_txn(End::Abort).await;
@@ -177,7 +181,8 @@ impl Producer<'_> {
         if self.random.below(2) == 0
             && self.retry("bump its epoch", Retries::Unlimited, bump).await.is_ok()
         {
-            // An expired transactional id is created again, even by a producer that was fenced.
+            // Count this as a new producer instance: even a fenced producer recreates an expired
+            // transactional id.
             if self.session.id != id && self.client.history.has_expirations() {
                 self.begin_instance(started);
             }
@@ -210,7 +215,7 @@ impl Producer<'_> {
         let (since, mut backoff) = (now(), PAUSE);
         loop {
             while self.client.evidence.borrow().unverified_disk {
-                // The runbook for a restored disk pauses the producers.
+                // Wait, because the runbook for a restored broker disk requires producers to pause.
                 sleep(BACKOFF_MAX).await;
             }
             let result = attempt(self).await;
@@ -231,8 +236,8 @@ impl Producer<'_> {
         }
     }
 
-    /// A producer may be fenced only by another with its transactional id, a timeout, an expiration or its own delayed
-    /// request.
+    /// Checks that a fenced producer has a valid cause: another producer with its transactional id,
+    /// a timeout, an expiration or its own delayed request.
     fn check_failure(&self, failure: &Failure, started: Time) {
         let history = &self.client.history;
         let twins = history
@@ -283,7 +288,7 @@ fn is_fenced(failure: &Failure) -> bool {
     )
 }
 
-/// Any other error is retried until the liveness check reports it.
+/// Whether an error is not retriable. Others are retried until the liveness check reports them.
 fn is_fatal(failure: &Failure) -> bool {
     is_fenced(failure)
         || matches!(

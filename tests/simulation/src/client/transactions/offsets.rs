@@ -1,4 +1,5 @@
-//! The input of a consume-transform-produce loop. Every transaction starts from the group's committed offset.
+//! The input of a consume-transform-produce loop. Every transaction starts from the group's
+//! committed offset.
 
 use kafka::ErrorCode;
 use kafka::messages::offset_fetch::OffsetFetchRequestTopic;
@@ -81,7 +82,8 @@ impl Producer<'_> {
 }
 
 impl Client {
-    /// Fetches a group's offset with `require_stable`, and checks it against the transactions that wrote offsets.
+    /// Fetches a group's offset with `require_stable`, and checks it against the transactions that
+    /// wrote offsets.
     pub(super) async fn stable_group_offset(
         &mut self,
         group: &str,
@@ -104,7 +106,8 @@ impl Client {
         self.depends_on(OFFSETS_TOPIC);
         let (offset, mut evidence) = (fetched.committed_offset, self.evidence.borrow_mut());
         if evidence.unverified_disk {
-            // The coordinator may run on the restored disk, and the runbook stops applications.
+            // Discard the response and retry: the coordinator may run on a restored disk, for which
+            // the runbook stops applications.
             return Err(Failure::Refused(ErrorCode::UnstableOffsetCommit));
         }
         let writer = fetched.metadata.and_then(|it| it.parse::<usize>().ok());

@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 20;
 const TOPIC_DELETED: Failure = Failure::Refused(ErrorCode::InconsistentTopicId);
 
 impl Producer<'_> {
-    /// Writes to at least one partition.
+    /// Writes the transaction's records to a random, non-empty subset of its partitions.
     pub(super) async fn write(&mut self, retries: Retries) -> Result<(), Failure> {
         let mut partitions = self.config.to.clone();
         partitions.rotate_left(self.random.below(self.config.to.len() as u64) as usize);
@@ -57,7 +57,7 @@ impl Producer<'_> {
 
     fn next_write(&mut self, log: LogId) -> Write {
         let number = self.client.evidence.borrow_mut().next_number();
-        // Records with a unique key survive compaction.
+        // Give one in five records a unique key, so that it survives compaction.
         let key = if self.random.below(5) == 0 { KEYS + number } else { self.random.below(KEYS) };
         Write { log, number, key, tombstone: self.random.below(10) == 0, offset: None }
     }
@@ -74,7 +74,8 @@ impl Producer<'_> {
         }
         let (_, leader) = self.client.wire.leader(to).await?;
         let sequence = self.session.sequences.get(&log).copied().unwrap_or(0);
-        // The classic protocol lets an unknown producer start at any sequence, so a second batch could overtake.
+        // Send the first batch alone. Before KIP-890, an unknown producer may start at any
+        // sequence, so a second batch could overtake it.
         let in_flight = if self.is_classic() && sequence == 0 { 1 } else { pending.len() };
         let requests = pending.iter().take(in_flight).zip(sequence..);
         let requests: Vec<ProduceRequest> =
@@ -118,7 +119,8 @@ impl Producer<'_> {
         }
     }
 
-    /// For `read_uncommitted` consumers and the durability checks, a transactional record is like any other.
+    /// Records a transactional write as an ordinary one, for the `read_uncommitted` and durability
+    /// checks.
     fn sent(&self, to: &Partition, write: Write, outcome: Outcome) {
         let result =
             write.offset.map_or("is not acknowledged".into(), |it| format!("is at offset {it}"));
@@ -134,7 +136,8 @@ impl Producer<'_> {
         );
     }
 
-    /// Every earlier batch was acknowledged. Only a replica that never had them may reject the next one.
+    /// Reports OUT_OF_ORDER_SEQUENCE_NUMBER as a violation, unless the leader may lack the
+    /// producer's earlier batches, all of which were acknowledged.
     fn check_sequence_error(&self, leader: i32, log: LogId, to: &Partition) {
         let history = &self.client.history;
         let loses_records = history

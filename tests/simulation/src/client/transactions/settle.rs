@@ -1,6 +1,7 @@
-//! The end of a history with transactions: none may stay open, and every replica is read with `read_committed`.
+//! The final checks of a run with transactions: none may stay open, and every replica is read with
+//! `read_committed`.
 //!
-//! Hanging transactions are looked for first, because to a consumer they look like lost records.
+//! Hanging transactions are checked first, because to a consumer they look like lost records.
 
 use kafka::messages::describe_producers::TopicRequest;
 use kafka::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -14,7 +15,8 @@ use crate::client::{Client, PAUSE};
 use crate::history::{Operation, Partition, TransactionalProducer};
 use crate::judge::{LogId, now};
 
-/// Small, so that fetches start inside transactions and end before their markers.
+/// The initial fetch size. It is small, so that fetches start inside transactions and end before
+/// their markers.
 const FETCH_BYTES: i32 = 700;
 const ACTIVE_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
@@ -112,7 +114,7 @@ impl Client {
         self.eventually("hanging", attempt).await
     }
 
-    /// `janus transactions abort`, for transactions that no coordinator knows any more.
+    /// Aborts hanging transactions that no coordinator knows, as `janus transactions abort` does.
     async fn abort_open_transactions(&mut self, partition: &Partition) -> Result<(), Failure> {
         let (_, leader) = self.wire.leader(partition).await?;
         let (name, partition_indexes) =
@@ -150,7 +152,8 @@ impl Client {
                 cursor.max_bytes = FETCH_BYTES << (fetches / 2).min(10);
                 fetches += 1;
                 if let Err(failure) = it.fetch_at(partition, &mut cursor).await {
-                    // The fetch may have found a corrupt block, or a reassignment may have completed.
+                    // Fall back to the current leader: this replica may be corrupt or have been
+                    // reassigned.
                     it.wire.forget(&partition.topic);
                     (_, cursor.broker) = it.wire.leader(partition).await?;
                     return Err(failure);
