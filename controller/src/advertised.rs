@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use config::address::is_wildcard;
 use config::{Listener, Settings, setting};
 
-/// The configured host. If there is none, other machines may be unable to resolve this machine's
-/// name, so this returns the IP address from which the rest of the cluster is reached.
+/// Returns the host to advertise. If none is configured, this may be the IP address from which the
+/// cluster is reached, because other machines may be unable to resolve this machine's name.
 pub fn host(settings: &Settings, listener: &Listener) -> String {
     let (name, voters) = (&listener.advertised_host, settings.voters());
     let advertised = settings.get(setting!("advertised.listeners"));
@@ -14,7 +14,7 @@ pub fn host(settings: &Settings, listener: &Listener) -> String {
         || advertised.iter().any(|it| it.contains(name))
         || voters.iter().any(|it| it.host == *name);
     let is_resolvable = || resolve((name.as_str(), 0)).any(|it| !it.ip().is_loopback());
-    // Certificates are usually issued for names.
+    // With TLS, always keep the host name, because certificates are usually issued for names.
     if is_configured
         || listener.security_protocol.has_tls()
         || (!is_wildcard(&listener.host) && is_resolvable())
@@ -39,7 +39,8 @@ fn resolve(address: impl ToSocketAddrs) -> impl Iterator<Item = SocketAddr> {
     address.to_socket_addrs().into_iter().flatten()
 }
 
-/// Asks the routing table. Connecting a UDP socket sends nothing.
+/// Returns the local IP address from which `peer` is reached. Connecting a UDP socket looks up the
+/// route without sending anything.
 fn source_address(peer: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr =
         if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

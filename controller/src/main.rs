@@ -25,7 +25,7 @@ use metadata::{Controller, ControllerId, Defaults, Store, Uuid};
 use metadata_raft::Groups;
 use startup::Security;
 
-/// See `docs/internals/decisions/007-jemalloc.md`.
+/// Uses jemalloc as the allocator. `docs/internals/decisions/007-jemalloc.md` explains why.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

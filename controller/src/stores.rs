@@ -78,8 +78,8 @@ impl ControllerStores {
         }
     }
 
-    /// Updates the hint's ensemble address if the operator has changed `zookeeper.connect` since
-    /// the hint was written.
+    /// Returns the saved metadata location, with a new ensemble address if the operator has changed
+    /// `zookeeper.connect` since it was saved.
     fn with_new_ensemble(&self, hint_file: HintFile) -> Hint {
         let HintFile { mut hint, zookeeper_connect } = hint_file;
         if zookeeper_connect.is_none()
@@ -111,7 +111,7 @@ impl ControllerStores {
         Ok(users)
     }
 
-    /// [`Stores::remember`] for callers that may block.
+    /// Saves which store holds the metadata. This is the blocking form of [`Stores::remember`].
     pub fn write_hint(&self, hint: &Hint) -> io::Result<()> {
         write(&self.directory.path, &self.hint_file(hint))
     }
@@ -219,7 +219,7 @@ impl ControllerStores {
     }
 }
 
-/// The logs of all quorums but the first one.
+/// Lists the `metadata-<group id>` directories: the raft logs of all quorums except the first.
 fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut groups = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -303,7 +303,7 @@ impl Stores for ControllerStores {
     }
 
     async fn inspect(&self, store: &Store) -> Result<Contents, StoreError> {
-        // A raft target is always a new group.
+        // Report a raft target as empty, because a switch always creates a new raft group.
         let Store::ZooKeeper { connect } = store else { return Ok(Contents::default()) };
         let config = self.zookeeper_config(connect, FIRST_GENERATION);
         Ok(metadata_zookeeper::contents(&config).await.map_err(zookeeper::failure)?)
@@ -362,7 +362,7 @@ impl Stores for ControllerStores {
     }
 }
 
-/// Writes the hint file atomically, and syncs it before returning.
+/// Writes `coordination.json` atomically, and syncs it before returning.
 fn write(directory: &Path, hint_file: &HintFile) -> io::Result<()> {
     update_proofs(directory, &hint_file.hint)?;
     let text = serde_json::to_string_pretty(hint_file).expect("a hint is JSON");

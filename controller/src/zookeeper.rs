@@ -184,7 +184,8 @@ impl Quorum for ZooKeeperQuorum {
     }
 }
 
-/// The controllers that have a session are the voters: any of them may lead.
+/// Describes the quorum. Every controller with a ZooKeeper session is listed as a voter, because
+/// any of them may lead.
 fn state(store: &ZooKeeperStore) -> QuorumState {
     let view = store.describe();
     let member = |Candidate { id, endpoint }| QuorumMember {

@@ -29,7 +29,7 @@ const CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";
 const ME: i32 = 101;
 /// A timeout that is not reached even on a slow machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The number of random histories. `STEPS` is the number of steps between two switches.
+/// The number of random command sequences to test. Each runs `STEPS` steps between two switches.
 const HISTORIES: usize = 4;
 const STEPS: usize = 150;
 /// The stores are compared after this many steps.

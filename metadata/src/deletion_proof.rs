@@ -30,7 +30,7 @@ impl Assignments {
     }
 }
 
-/// The ids of the topics for which the image has a deletion proof.
+/// The ids of the topics whose deletion the image records in a [`DeletionProof`].
 pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
     let deletions =
         image.deletion_proofs.values().filter(|it| it.cause == DeletionCause::TopicDeleted);

@@ -22,24 +22,27 @@ pub type Level = i16;
 pub type Levels = BTreeMap<String, Level>;
 
 pub const JANUS_VERSION: &str = "janus.version";
-/// 1: flexible records in `__transaction_state`. 2: the transaction protocol of KIP-890.
+/// Kafka's transaction feature. Level 1 has flexible records in `__transaction_state`, and level 2
+/// the protocol of KIP-890.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
-/// 1: the consumer group protocol of KIP-848.
+/// Kafka's group feature. Level 1 enables the consumer group protocol of KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
 
 /// Tools derive the Kafka release from this feature.
 pub const METADATA_VERSION: &str = "metadata.version";
 
-/// The formats of releases that predate feature levels. Metadata without finalized levels is at
-/// this level.
+/// The `janus.version` of releases that predate feature levels, and of metadata without finalized
+/// levels.
 pub const INITIAL: Level = 1;
-/// Feature levels, store identity, deletion proofs and the commands for metadata recovery.
+/// The `janus.version` that adds feature levels, store identity, deletion proofs (records that let
+/// brokers remove logs) and the commands for metadata recovery.
 pub const DATA_SAFETY: Level = 2;
-/// Transactions and the consumer group protocol.
+/// The `janus.version` that adds transactions and the consumer group protocol.
 pub const TRANSACTIONS: Level = 3;
-/// ACLs, SCRAM credentials and client quotas.
+/// The `janus.version` that adds ACLs, SCRAM credentials and client quotas.
 pub const SECURITY: Level = 3;
-/// Offline and read-only replicas, the last known ELR, and proofs that are stored in the partition.
+/// The `janus.version` that adds offline and read-only replicas, the last known ELR, and each
+/// partition's list of removed replicas.
 pub const REPLICA_STATES: Level = 4;
 /// The highest `janus.version` that this build supports.
 pub const LATEST: Level = REPLICA_STATES;
@@ -233,7 +236,7 @@ impl FeatureLevels {
 /// Identifies the build that a server runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Build {
-    /// The commit that it was built from.
+    /// The Git commit that the server was built from.
     pub id: String,
     /// The highest `janus.version` that it supports. Every build supports all lower levels.
     pub max_level: Level,

@@ -40,7 +40,7 @@ pub struct ClusterImage {
     /// The finalized feature levels; `None` if the cluster is at the initial level.
     pub feature_levels: Option<Arc<FeatureLevels>>,
     pub lineage: Option<Arc<Lineage>>,
-    /// The deletion proofs by sequence number.
+    /// The records that allow brokers to remove log data, by sequence number.
     pub deletion_proofs: OrdMap<u64, Arc<DeletionProof>>,
     pub acls: Acls,
     pub credentials: OrdMap<(Arc<str>, ScramMechanism), Arc<ScramCredential>>,

@@ -14,7 +14,7 @@ const TERMS_MAX: usize = 64;
 /// The origin and recent terms of a store. Mode switches and recoveries preserve it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
-    /// Random, and constant for the life of the cluster.
+    /// Identifies the cluster's bootstrap. It is random, and constant for the life of the cluster.
     pub bootstrap_id: Uuid,
     /// The store generation that the latest metadata recovery created; 0 if there was none.
     pub recovered_generation: u32,

@@ -21,7 +21,7 @@ use crate::{BrokerId, BrokerIds, ClusterImage, Partition, ReplicaState};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LogReport {
     pub broker_epoch: i64,
-    /// By topic id and partition.
+    /// The broker's partition logs, by topic id and partition index.
     pub logs: BTreeMap<(Uuid, i32), ReplicaLog>,
 }
 
@@ -206,7 +206,7 @@ pub fn elect(
     for &id in partition.replicas.iter().chain(others) {
         let is_replica = partition.replicas.contains(&id);
         let broker = image.brokers.get(&id);
-        // A process that has restarted since its report may have lost the end of its log.
+        // Ignore a report from an earlier broker epoch: the restart may have truncated the log.
         let report =
             reports.get(&id).filter(|it| Some(it.broker_epoch) == broker.map(|it| it.epoch));
         let Some(report) = report else {

@@ -20,7 +20,7 @@ pub enum ReplicaState {
     Offline,
 }
 
-/// The contents of [`PartitionStates`].
+/// The offline, read-only and former replicas of a partition. [`PartitionStates`] wraps it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaStates {
     pub offline: Vec<BrokerId>,
@@ -46,9 +46,10 @@ pub struct RemovedReplica {
 }
 
 impl RemovedReplica {
-    /// No record precedes this leader epoch, so such a proof lets a broker delete only an empty log.
+    /// A `leader_epoch` that lets the removed replica delete its log only if it is empty, because
+    /// no record precedes this epoch.
     pub const KEEP_RECORDS: i32 = 0;
-    /// The leader epoch of a stored entry that stands for a member of `unreconciled`.
+    /// The sentinel leader epoch with which members of `unreconciled` are stored in `removed`.
     const UNRECONCILED: i32 = i32::MIN;
 }
 
@@ -100,14 +101,14 @@ impl Partition {
         }
     }
 
-    /// The leader epoch of the last unclean election. Elections below `janus.version` 4 are only
-    /// in the deletion proofs.
+    /// The leader epoch of the last unclean election. Elections below `janus.version` 4 are not
+    /// recorded here, but only as a `DeletionProof`.
     pub fn unclean_epoch(&self) -> Option<i32> {
         self.states.unclean_epoch
     }
 
     /// The leader epoch that began when the replica on `broker` was removed, if this partition
-    /// holds the proof of that.
+    /// still records that removal.
     pub fn removal_epoch(&self, broker: BrokerId) -> Option<i32> {
         self.states.removed.iter().find(|it| it.broker == broker).map(|it| it.leader_epoch)
     }

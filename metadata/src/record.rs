@@ -37,12 +37,12 @@ pub enum Record {
     BrokerRemoved(BrokerId),
     Controller(Controller),
     ControllerRemoved(ControllerId),
-    /// Written after the topic's partitions. Partitions without a topic are invisible, so every
+    /// A topic, written after its partitions. Partitions without a topic are invisible, so every
     /// prefix of a topic creation is a valid state.
     Topic(Topic),
     /// Removes the topic, its partitions and its configuration.
     TopicRemoved(Arc<str>),
-    /// The `Arc` is shared with the images that contain the partition.
+    /// The new state of a partition. The `Arc` is shared with the images that contain it.
     Partition(Arc<Partition>),
     /// The whole dynamic configuration of one resource. An empty map removes the configuration.
     Config(Config),
@@ -63,9 +63,9 @@ pub enum Record {
     FeatureLevels(FeatureLevels),
     /// The identity of the store and its recent controller terms.
     Lineage(Lineage),
-    /// A deletion proof. Its serialized name in exports and znodes is `Tombstone`.
+    /// Evidence that allows brokers to remove log data. Exports and znodes call it `Tombstone`.
     DeletionProof(DeletionProof),
-    /// Drops the deletion proof with this sequence number.
+    /// Drops the [`DeletionProof`] with this sequence number.
     DeletionProofRemoved(u64),
     Acls(ResourceAcls),
     UserCredential(UserCredential),
@@ -74,7 +74,7 @@ pub enum Record {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Base64url of a UUID without padding, 22 characters, never starting with a dash.
+    /// The cluster id: a UUID in 22 characters of unpadded base64url, never starting with a dash.
     pub id: String,
 }
 
@@ -155,7 +155,8 @@ pub struct Partition {
     pub recovering: bool,
     pub adding_replicas: BrokerIds,
     pub removing_replicas: BrokerIds,
-    /// Empty below `janus.version` 4, and then absent from the encoding and the fingerprint.
+    /// The replica states, such as offline or read-only. Empty below `janus.version` 4, and then
+    /// absent from the encoding and the fingerprint.
     #[serde(
         default,
         skip_serializing_if = "PartitionStates::is_empty",
@@ -200,7 +201,7 @@ pub struct Feature {
 /// log data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletionProof {
-    /// Increases with each deletion proof; the oldest are dropped first.
+    /// The proof's sequence number. Proofs with the lowest numbers are dropped first.
     pub sequence: u64,
     pub topic_id: Uuid,
     pub cause: DeletionCause,

@@ -62,7 +62,7 @@ pub struct RestoreTopic {
     pub id: Uuid,
     /// The replicas of every partition. Existing partitions are not changed.
     pub replicas: Vec<Vec<BrokerId>>,
-    /// Ignored if the topic exists.
+    /// The topic's configuration. Ignored if the topic exists.
     pub configs: BTreeMap<String, String>,
     /// The first leader and partition epoch.
     pub epoch: i32,
@@ -175,8 +175,8 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
             } else {
                 it.without_isr()
             };
-            // Keep only the states that forbid a deletion. The others may be outdated, like the
-            // proofs below, and brokers report theirs again.
+            // Keep only the replica states that prevent the deletion of a log. The others may be
+            // outdated, and brokers report theirs again.
             let removed = it.states.removed.iter().copied();
             let states = ReplicaStates {
                 unclean_epoch: it.unclean_epoch(),

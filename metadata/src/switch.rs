@@ -104,7 +104,7 @@ impl StoreId for Store {
 /// record that names its successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeRecord<S = Store> {
-    /// Increases with every switch.
+    /// The generation of the serving store. It increases with every mode switch or recovery.
     pub generation: u32,
     pub serves: S,
     /// The target store of the switch in progress.
@@ -141,9 +141,9 @@ pub enum Seen<'a, S = Store> {
 }
 
 impl Hint {
-    /// The home store, as a controller should open it. A raft quorum that the cluster has switched
-    /// to already exists, so its initial voters are omitted: otherwise a controller with a new disk
-    /// would bootstrap a second, empty quorum.
+    /// The store that holds the metadata, as a controller should open it. A raft quorum that the
+    /// cluster has switched to already exists, so its initial voters are omitted: otherwise a
+    /// controller with a new disk would bootstrap a second, empty quorum.
     pub fn home_to_open(&self) -> Store {
         match &self.home {
             Store::Raft { group, .. } if self.generation > FIRST_GENERATION => {

@@ -43,7 +43,8 @@ pub fn elect(
             _ => return None,
         }
     }
-    // Only an operator may accept the loss of the last replica's log.
+    // Elect no leader if the last eligible replica has no log: only an operator may accept that
+    // loss.
     if image.level() >= REPLICA_STATES && logs.iter().all(|(id, _)| *id != last) {
         return None;
     }
@@ -77,8 +78,8 @@ fn candidates(
     unclean_epoch: impl FnOnce() -> Option<i32>,
 ) -> BrokerIds {
     let only_last = BrokerIds::from_iter([last]);
-    // Without replica states the last replica is elected although its log is offline, so that no
-    // other replica replaces that log.
+    // Below `janus.version` 4, elect the last eligible replica even if its log is offline, so that
+    // no other replica replaces that log.
     let Some(&(_, own)) = logs.iter().find(|(id, _)| *id == last) else { return only_last };
     if own.end.epoch.is_none() {
         // The last replica's log is empty, so it has no epoch by which to detect that another log

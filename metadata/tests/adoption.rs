@@ -4,8 +4,8 @@ use metadata::contract::{broker, partition};
 use metadata::control::{Defaults, RegisterBroker, decide};
 use metadata::{ClusterImage, Command, Partition, Record, Topic, Uuid};
 
-/// Broker 2 led when Kafka stopped, and never returns. `previous_epoch` is from broker 1's clean
-/// shutdown marker.
+/// Starts broker 1, and returns the state of a partition that broker 2 led when Kafka stopped.
+/// Broker 2 never returns. `previous_epoch` is from broker 1's clean shutdown marker.
 fn start_broker_1(isr: &[i32], previous_epoch: Option<i64>) -> Partition {
     let topic = Topic { name: "orders".into(), id: Uuid::from_u128(1), partitions: 1 };
     let left = Partition { leader: Some(2), isr: isr.into(), ..partition("orders", 0, &[2, 1]) };

@@ -51,7 +51,7 @@ fn added_by(level: Level) -> String {
     for record in sample_records().into_iter().filter(|it| it.level() == level) {
         let bytes = codec::encode_records(std::slice::from_ref(&record));
         assert_eq!(codec::decode_records(&bytes).unwrap(), std::slice::from_ref(&record));
-        // The golden files use the stored name.
+        // Print `DeletionProof` under its serialized name, which the golden files use.
         line("record", format!("{record:?}").replace("DeletionProof", "Tombstone"), bytes);
     }
     // Servers of different versions compare fingerprints, so pin them too.

@@ -1,4 +1,4 @@
-//! The proofs that remain after replicas were removed from brokers that are down.
+//! Tests that the metadata records the removal of replicas from brokers that are down.
 
 use metadata::contract::{broker, partition};
 use metadata::deletion_proof::DELETION_PROOFS_MAX;

@@ -72,7 +72,7 @@ impl Cluster {
             .for_each(|it| self.image.apply(it));
     }
 
-    /// Returns how many moves have started.
+    /// Runs the healer for `seconds` of simulated time. Returns how many reassignments it started.
     fn run(&mut self, seconds: u64) -> usize {
         let mut moves = 0;
         for _ in 0..seconds {

@@ -4,7 +4,8 @@ use metadata::contract::{broker, partition};
 use metadata::control::check_disruption;
 use metadata::{Broker, BrokerId, ClusterImage, Command, Defaults, Partition, Record, Topic, Uuid};
 
-/// Brokers 1 to 3 have a replica, and are fenced unless they are in `isr`. Broker 4 has none.
+/// Returns the brokers that may be unregistered. Brokers 1 to 3 have a replica, and are fenced
+/// unless they are in `isr`. Broker 4 has none.
 fn removable(isr: &[BrokerId]) -> Vec<BrokerId> {
     let mut image = ClusterImage::default();
     for id in 1..=4 {

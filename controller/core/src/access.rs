@@ -291,7 +291,7 @@ fn required_action<'a>(
         | Command::CreateAcls(_)
         | Command::DeleteAcls(_)
         | Command::AlterUserCredential(_) => Alter.on_cluster(),
-        // No Kafka request leads to the other commands.
+        // Reject all other commands, because no Kafka client request produces them.
         _ => return Err(ControlError::AuthorizationFailed(ResourceType::Cluster)),
     })
 }

@@ -18,7 +18,7 @@ use crate::peers::Peers;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Returns `None` if the directory was not prepared from a KRaft cluster.
+/// Reads the KRaft metadata that `janus adopt prepare` left in `directory`, if there is any.
 pub(crate) fn read(directory: &Path, cluster_id: &str) -> anyhow::Result<Option<AdoptedMetadata>> {
     let path = directory.join(FILE);
     let bytes = match fs::read(&path) {
@@ -38,7 +38,8 @@ pub(crate) fn read(directory: &Path, cluster_id: &str) -> anyhow::Result<Option<
     )
 }
 
-/// Can be repeated after an interruption, also by another controller.
+/// Commits the adopted KRaft metadata to the store. Any controller can repeat an interrupted
+/// import.
 pub(crate) async fn import(
     adopted: &AdoptedMetadata,
     peers: &Peers,
@@ -56,7 +57,8 @@ pub(crate) async fn import(
     Ok(())
 }
 
-/// Succeeds if no other controller has a newer copy. If one has, it gets the leadership.
+/// Checks that no other controller has newer KRaft metadata. If one has, transfers leadership to it
+/// and returns an error.
 async fn defer_to_newest(own: LogEnd, peers: &Peers) -> Result<(), String> {
     let mut newest = (own, peers.me);
     for (id, endpoint) in peers.members() {

@@ -43,9 +43,9 @@ pub struct Request {
 #[derive(Debug)]
 pub struct RequestResult {
     pub epoch: ControllerEpoch,
-    /// Offset of an image in which all effects are visible.
+    /// The metadata offset at which all effects of the request are visible.
     pub offset: Offset,
-    /// One for each command, in order.
+    /// The outcome of each command, in request order.
     pub outcomes: Vec<Outcome>,
 }
 
@@ -115,7 +115,7 @@ impl Request {
             }
         }
         match self.reply {
-            // The caller may have disconnected.
+            // Ignore a failed send: the caller may have disconnected.
             Some(reply) => drop(reply.send(RequestResult { epoch, offset, outcomes })),
             None => outcomes.into_iter().filter_map(Result::err).for_each(|error| {
                 tracing::warn!("An internal controller operation was rejected: {error}");
@@ -134,7 +134,7 @@ pub struct Commit {
 /// One batch: everything that is committed before the next decision.
 #[derive(Debug)]
 pub struct Batch {
-    /// `None`: there is nothing to commit.
+    /// The batch's first commit, or `None` if its commands changed nothing.
     pub commit: Option<Commit>,
     /// The records to commit after `commit`, part by part.
     pub rest: RemainingRecords,

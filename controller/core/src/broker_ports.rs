@@ -17,14 +17,14 @@ use metadata::{Broker, BrokerId, ClusterImage, Listener};
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
-/// A broker and one `host:port`.
+/// A broker's id and one of its `host:port` addresses.
 type Port = (BrokerId, String);
 
 /// The addresses at which brokers are probed.
 #[derive(Debug, Default)]
 pub struct BrokerPorts {
     inter_broker_listener: String,
-    /// `janus.peer.address.map`
+    /// Overrides for the brokers' advertised addresses (`janus.peer.address.map`).
     mapped: BTreeMap<BrokerId, String>,
     brokers: watch::Sender<OrdMap<BrokerId, Arc<Broker>>>,
     reached: Mutex<BTreeSet<Port>>,

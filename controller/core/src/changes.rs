@@ -53,7 +53,8 @@ pub(crate) fn lines(requester: &str, commands: &[Command], outcomes: &[Outcome])
     lines
 }
 
-/// Changes to ACLs, users and quotas, which are never summarized.
+/// Returns one audit line for each ACL, user or quota that a command changes. These lines are never
+/// summarized.
 fn access_changes(command: &Command) -> Vec<String> {
     match command {
         Command::CreateAcls(acls) => acls.iter().map(|it| format!("created ACL {it}")).collect(),

@@ -57,7 +57,8 @@ pub struct Options {
     pub fence_on_process_death: bool,
     /// Probe brokers that do not connect to a new controller (`janus.probe.brokers.on.takeover`).
     pub probe_on_takeover: bool,
-    /// `None` disables automatic preferred leader elections (`auto.leader.rebalance.enable`).
+    /// The settings of automatic preferred leader elections, or `None` if
+    /// `auto.leader.rebalance.enable` is false.
     pub balance: Option<Balance>,
     /// How often to retry elections for leaderless partitions
     /// (`unclean.leader.election.interval.ms`).
@@ -72,9 +73,9 @@ pub struct Options {
 /// The settings of periodic preferred leader elections.
 #[derive(Clone, Copy, Debug)]
 pub struct Balance {
-    /// `leader.imbalance.check.interval.seconds`
+    /// The time between imbalance checks (`leader.imbalance.check.interval.seconds`).
     pub interval: Duration,
-    /// `leader.imbalance.per.broker.percentage`
+    /// The imbalance that triggers elections (`leader.imbalance.per.broker.percentage`).
     pub imbalance_percentage: i32,
 }
 
@@ -206,8 +207,8 @@ impl Driver {
         }
     }
 
-    /// Adopted metadata is imported before the identity check, in which brokers with Kafka's logs
-    /// would reject an empty store.
+    /// Loads the metadata for `epoch`. Any adopted KRaft metadata is imported first, because
+    /// brokers with Kafka's logs would make an empty store fail the identity check.
     async fn load(&self, epoch: ControllerEpoch) -> Result<(Offset, ClusterImage), CommitError> {
         let (offset, image) = self.store.load().await?;
         if let Bootstrap { peers: Some(peers), adopted: Some(adopted) } = &self.bootstrap

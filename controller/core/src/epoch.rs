@@ -1,8 +1,8 @@
-//! Controller epochs on the wire.
+//! Converts controller epochs to and from their gRPC form.
 
 use metadata::ControllerEpoch;
 
-/// Returns `None` for term 0, which no controller ever has.
+/// Converts a gRPC epoch. Returns `None` if it is absent or has term 0, which no controller has.
 pub(crate) fn from_wire(epoch: Option<grpc::Epoch>) -> Option<ControllerEpoch> {
     epoch
         .filter(|epoch| epoch.term > 0)

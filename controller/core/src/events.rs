@@ -5,10 +5,10 @@ use metadata::{Broker, ClusterImage, Command};
 use recorder::{Cause, Event, record};
 use tracing::info;
 
-/// The maximum number of causes that one commit lists.
+/// The maximum number of causes that the flight recorder lists for one commit.
 const CAUSES_MAX: usize = 16;
 
-/// Adds the cause that a command represents, unless it is listed.
+/// Adds `command` to the recorded causes of a commit, unless that cause is already listed.
 pub(crate) fn add_cause(causes: &mut Vec<Cause>, command: &Command) {
     let cause = cause_of(command);
     if causes.len() < CAUSES_MAX && !causes.contains(&cause) {

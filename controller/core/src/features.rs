@@ -32,7 +32,7 @@ pub(crate) fn from_wire(build: Option<grpc::Build>) -> Build {
 #[derive(Default)]
 pub struct Bootstrap {
     pub(crate) peers: Option<Peers>,
-    /// What an empty store starts with instead, if the cluster is adopted from KRaft.
+    /// The metadata to import into an empty store, if the cluster is adopted from KRaft.
     pub(crate) adopted: Option<AdoptedMetadata>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Builds {
     /// The highest `janus.version` at which this controller would start a new cluster.
     pub(crate) bootstrap_level: Level,
     peers: Peers,
-    /// At most one entry for each registered server.
+    /// The incarnation id and build that each registered server last reported.
     reported: Mutex<BTreeMap<Server, (Uuid, Build)>>,
 }
 
@@ -89,8 +89,8 @@ impl Builds {
         }
     }
 
-    /// What the running servers support. A stopped server has no report: it may return with another
-    /// build.
+    /// Returns the highest feature level that each running server supports. A stopped server has no
+    /// report: it may return with another build.
     ///
     /// Controllers are asked directly, because they take part in the quorum before they register.
     pub(crate) async fn reports(

@@ -1,4 +1,5 @@
-//! Shares a [`Healer`] between the active controller and its gRPC service, and gives it a clock.
+//! Shares the [`Healer`], which reassigns the replicas of lost brokers, between the active
+//! controller and its gRPC service, and gives it a clock.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,7 +24,8 @@ impl Default for Healing {
 }
 
 impl Healing {
-    /// Forgets an earlier epoch, after which this controller has not watched the brokers.
+    /// Resets the healer when this controller becomes active, because its state from an earlier
+    /// epoch is stale.
     pub(crate) fn begin(&self) {
         *self.lock() = Healer::default();
     }

@@ -78,7 +78,8 @@ impl Heartbeats {
         revived
     }
 
-    /// See [`Sessions::decided`].
+    /// Records that the decisions that were pending when a broker renewed its expired session are
+    /// committed. See [`Sessions::decided`].
     pub fn decided(&self, id: BrokerId, revival: u64) {
         self.lock().decided(id, revival);
     }

@@ -77,8 +77,8 @@ struct Session {
     /// Whether the session got its one extra heartbeat interval.
     extended: bool,
     alive: bool,
-    /// The revival number of the latest renewal after expiry. It is cleared once the decisions that
-    /// were pending then, which may fence the broker, are committed.
+    /// Identifies the latest renewal of this session after an expiry. It is cleared once the
+    /// decisions that were pending then, which may fence the broker, are committed.
     revived: Option<u64>,
     /// The offset of an image that contains the registration. The broker is caught up once it has
     /// applied this offset.
@@ -86,7 +86,7 @@ struct Session {
     applied: Option<Offset>,
     /// The time of the last heartbeat at which the broker had applied all metadata.
     last_caught_up_ms: Option<u64>,
-    /// The offset at which controlled shutdown moved the broker's leaderships.
+    /// The metadata offset at which controlled shutdown moved the broker's leaderships.
     shutdown_at: Option<Offset>,
 }
 
@@ -153,7 +153,8 @@ impl Sessions {
         session.revived
     }
 
-    /// Records that the decisions that were pending at `revival` are committed.
+    /// Records that the decisions that were pending when the broker renewed its expired session are
+    /// committed. `revival` is the number that [`Sessions::beat`] returned then.
     pub fn decided(&mut self, id: BrokerId, revival: u64) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.revived = session.revived.filter(|last| *last != revival);

@@ -47,7 +47,8 @@ impl Metrics {
                     continue;
                 }
                 self.leader_elections.increment();
-                // Every election sets `recovering` according to its own type.
+                // Count the election as unclean if the new leader is `recovering`: a clean election
+                // clears that flag.
                 self.unclean_elections.add(u64::from(new.recovering));
             }
         }
@@ -278,7 +279,7 @@ impl Observer {
         };
         let name = "kafka_server_raftmetrics_current_state";
         let mut family = page.family(name, Kind::Gauge, "Current state of this quorum member");
-        // Strimzi's dashboards use the second label.
+        // Repeat the state as the label `current_state`, which Strimzi's dashboards use.
         family.sample(&[("state", state), ("current_state", state)], 1);
     }
 }

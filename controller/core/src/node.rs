@@ -41,9 +41,9 @@ const QUEUE_HEARTBEATS: usize = 512;
 /// The process settings that both modes share.
 pub struct Node {
     pub options: Options,
-    /// `broker.heartbeat.interval.ms`
+    /// The interval of broker heartbeats (`broker.heartbeat.interval.ms`).
     pub heartbeat_interval: Duration,
-    /// `broker.session.timeout.ms`
+    /// How long a broker counts as alive without a heartbeat (`broker.session.timeout.ms`).
     pub session_timeout: Duration,
     pub secret: Option<Secret>,
     pub tls: grpc::Tls,

@@ -34,7 +34,7 @@ pub(crate) enum PeerError {
 
 #[derive(Clone)]
 pub(crate) struct Peers {
-    /// This controller.
+    /// This controller's node id.
     pub(crate) me: ControllerId,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) quorum: Arc<dyn Quorum>,
@@ -50,7 +50,7 @@ impl Peers {
         members.filter(|it| it.id != self.me).map(|it| (it.id, it.endpoint)).collect()
     }
 
-    /// The view of one controller, if it responds in time.
+    /// Sends DescribeQuorum to one controller. Returns `None` unless it responds in time.
     pub(crate) async fn probe(
         &self,
         id: ControllerId,

@@ -122,7 +122,7 @@ pub trait Quorum: Send + Sync + 'static {
 /// The members of the quorum and their replication progress.
 #[derive(Clone, Debug, Default)]
 pub struct QuorumState {
-    /// `None` for the in-memory store of tests.
+    /// The coordination mode (raft or ZooKeeper), or `None` for the in-memory store of tests.
     pub mode: Option<Mode>,
     pub committed_offset: Offset,
     pub members: Vec<QuorumMember>,

@@ -18,7 +18,7 @@ use metadata::{BrokerId, ControlError, Uuid};
 const EXPIRY: Duration = Duration::from_secs(5);
 const PROCESSES_MAX: usize = 64;
 
-/// By broker id and incarnation.
+/// The rejected registrations, by broker id and incarnation id.
 type Rejections = BTreeMap<(BrokerId, Uuid), Rejection>;
 
 pub(crate) struct RejectedBrokers {
@@ -31,7 +31,8 @@ struct Rejection {
     error: ControlError,
     first: Instant,
     last: Instant,
-    /// Whether a session that has yet to expire is ruled out as the cause.
+    /// Whether the rejection has outlasted a session timeout, so that the session of a crashed
+    /// process cannot be its cause.
     is_confirmed: bool,
 }
 
@@ -46,7 +47,7 @@ impl RejectedBrokers {
         Self { session_timeout, rejections: Mutex::default() }
     }
 
-    /// Fails for a process that is known to be a duplicate.
+    /// Rejects the registration of a process that is known to duplicate another broker's id.
     pub(crate) fn admit(&self, request: &RegisterBroker, now: Instant) -> Result<(), ControlError> {
         match self.current(now).get_mut(&(request.id, request.incarnation)) {
             Some(it) if it.is_confirmed && it.is_duplicate() => {
@@ -105,7 +106,8 @@ impl RejectedBrokers {
             .collect()
     }
 
-    /// Returns true once, when the rejection has outlasted a session.
+    /// Marks a rejection as confirmed once it has outlasted a session timeout. Returns true only
+    /// the first time.
     fn confirm(&self, rejection: &mut Rejection) -> bool {
         rejection.last - rejection.first > self.session_timeout
             && !std::mem::replace(&mut rejection.is_confirmed, true)

@@ -119,7 +119,7 @@ impl Encryption {
             result = handshake => result,
             error = &mut slot => Err(error),
         };
-        // Port probes close the connection or stay silent.
+        // Log only TLS protocol errors, because port probes cause disconnects and timeouts.
         if let Some(error) =
             result.as_ref().err().filter(|it| it.kind() == io::ErrorKind::InvalidData)
         {
@@ -129,10 +129,11 @@ impl Encryption {
     }
 }
 
-/// At the connection limit, clients wait in the kernel's backlog. A failed `accept` must not end
-/// the server.
+/// Accepts connections up to the limit; further clients wait in the kernel's backlog. A failed
+/// `accept` does not end the stream.
 fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
-    // The other half of the descriptors is for the metadata store and outgoing connections.
+    // Use at most half of the file descriptors. The rest are for the metadata store and outgoing
+    // connections.
     let share = procinfo::open_file_limit().map_or(usize::MAX, |limit| limit / 2);
     let limit = CONNECTIONS_MAX.min(share);
     let slots = Handshakes::new(HANDSHAKES_MAX.min(limit / 2), FIRST_CALL_DEADLINE)
@@ -143,8 +144,8 @@ fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
         loop {
             match listener.accept().await {
                 Ok((socket, address)) => {
-                    // This fails if the peer has already disconnected, which the first read
-                    // reports.
+                    // Ignore a failure: it means that the peer has disconnected, which the first
+                    // read reports.
                     socket.set_nodelay(true).ok();
                     let slot = slots.begin().await;
                     return Some(((socket, address, permit, slot), (listener, permits, slots)));
@@ -162,7 +163,7 @@ fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
 struct LimitedConnection {
     socket: tls::Stream,
     admission: Admission,
-    /// Held until the first authenticated call.
+    /// Counts against the limit on unauthenticated connections until the first authenticated call.
     slot: Option<Handshake>,
     _permit: OwnedSemaphorePermit,
 }
@@ -191,7 +192,7 @@ impl AsyncRead for LimitedConnection {
         if self.admission.is_given() {
             self.slot = None;
         } else if self.slot.as_mut().is_none_or(|slot| Pin::new(slot).poll(context).is_ready()) {
-            // The connection has timed out or was evicted, or its secret is retired.
+            // Close the connection: it timed out, was evicted, or used a retired cluster secret.
             self.slot = None;
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }

@@ -44,7 +44,8 @@ pub(crate) struct Standby {
 }
 
 impl Standby {
-    /// Never returns. Cancellation safe.
+    /// Registers this controller again whenever the leader changes. Never returns. Cancellation
+    /// safe.
     pub(crate) async fn run(&self) -> ! {
         let mut leadership = self.leadership.clone();
         loop {
@@ -52,7 +53,7 @@ impl Standby {
             let registering = self.register(leader).then(|()| pending::<Infallible>());
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() {
-                    // The store is gone, and the process is about to end.
+                    // Stop registering: the store has closed, and the process is about to exit.
                     pending().await
                 },
                 never = registering => match never {},

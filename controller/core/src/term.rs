@@ -53,7 +53,7 @@ enum Event {
     ConnectionsChanged,
     /// Every probed port of a broker refused the connection.
     Probed(Probe),
-    /// A server has reported seeing metadata that conflicts with the history of this term's image.
+    /// A server has reported seeing metadata that conflicts with this controller's image.
     Disputed,
     /// The next deadline has passed.
     Timer,
@@ -71,7 +71,7 @@ struct Probe {
     broker_epoch: i64,
 }
 
-/// A running probe.
+/// A task that probes a broker's ports to detect that its process has exited.
 struct RunningProbe {
     broker_epoch: i64,
     task: AbortHandle,
@@ -139,13 +139,14 @@ pub(crate) struct Term<'a> {
     probe_absent_at: Option<Instant>,
     balance_at: Option<Instant>,
     leaderless_at: Instant,
-    /// `None` while a step of healing is due.
+    /// When to check next for replicas to move off a lost broker. `None` if a check is due now.
     heal_at: Option<Instant>,
     freeze: Freeze,
 }
 
 impl<'a> Term<'a> {
-    /// `features` sets the feature levels of a new cluster.
+    /// Starts a term from the loaded metadata, and queues its first commands. `features` sets the
+    /// feature levels of a new cluster.
     pub(crate) fn begin(
         driver: &'a mut Driver,
         committed: Snapshot,
@@ -180,7 +181,8 @@ impl<'a> Term<'a> {
             driver,
             committed,
             start,
-            // Other servers may have reported conflicting metadata since the store was checked.
+            // Recheck the store: servers may have reported conflicting metadata since the last
+            // check.
             disputed: true,
             received: Vec::with_capacity(BATCH_COMMANDS_MAX),
             queue,
@@ -232,8 +234,8 @@ impl<'a> Term<'a> {
                     Err(_) => Event::Shutdown,
                 },
                 Ok(()) = connections.changed() => Event::ConnectionsChanged,
-                // A pattern that rejects cancelled probes would disable this branch until the next
-                // event, and so hide the results of the others.
+                // Skip cancelled probes in the body. A pattern that rejects them would disable this
+                // branch until the next event, and so hide the results of the others.
                 Some(ended) = self.probes.join_next() => match ended {
                     Ok(probe) => Event::Probed(probe),
                     Err(_) => continue,
@@ -381,7 +383,7 @@ impl<'a> Term<'a> {
     fn handle_rejection(&mut self, reason: String) -> Result<(), StepDown> {
         let batch = self.in_flight.take().expect("only a batch in flight can be refused");
         if batch.records > 0 {
-            // A part of the batch is committed already, so its commands cannot be decided again.
+            // Step down: part of the batch is committed, so its commands cannot be decided again.
             return Err(CommitError::Unavailable(reason).into());
         }
         self.unbatched_commands = batch::requeue(&mut self.queue, batch.finished, &reason);
@@ -462,7 +464,8 @@ impl<'a> Term<'a> {
         finished.into_iter().for_each(|request| request.finish(epoch, offset));
     }
 
-    /// The moves precede the queued requests, which could change what they were planned on.
+    /// Queues any reassignments that move replicas off a lost broker. They go first, because other
+    /// requests could change the image that they were planned on.
     fn queue_healing(&mut self) {
         if self.heal_at.is_none() {
             self.heal_at = Some(Instant::now() + crate::healing::STEP_INTERVAL);

@@ -207,8 +207,8 @@ impl Publication {
     ) -> impl Stream<Item = Result<MetadataBatch, Status>> + Send + 'static {
         let mut current = self.subscribe();
         let epoch = current.borrow_and_update().as_ref().map(|it| it.epoch);
-        // A recovery skips a generation. Send no delta from an image older than that: it may come
-        // from a rejected store that used the same offsets.
+        // Send no delta from an image that is more than one generation old. It may predate a
+        // recovery, and come from a rejected store that used the same offsets.
         let oldest = epoch.map_or(0, |it| it.generation.saturating_sub(1));
         let has = has.filter(|(epoch, _)| epoch.generation >= oldest);
         let sent = has.and_then(|(epoch, offset)| self.find(epoch.generation, offset));

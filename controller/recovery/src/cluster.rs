@@ -50,7 +50,8 @@ impl Quorum {
         self.0.values().filter_map(|(_, mode)| serde_json::from_str(&mode.hint).ok())
     }
 
-    /// The highest generation that a controller has used or reserved.
+    /// The highest store generation that a controller has used or reserved. Each mode switch or
+    /// recovery starts a new one.
     pub(crate) fn generation(&self) -> u32 {
         self.hints().map(|hint| hint.generation.max(hint.lost_before)).max().unwrap_or(0)
     }
@@ -229,7 +230,8 @@ pub async fn add_voter(cluster: &Cluster, id: ControllerId) -> Result<(), Error>
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     loop {
         let active = cluster.wait_for_active().await?.answered_by;
-        // An attempt that failed with a change of leader may have been committed.
+        // Check the voters first: an attempt that failed during a leader change may have been
+        // committed.
         if cluster.describe().await.voters().contains(&id) {
             return Ok(());
         }

@@ -36,7 +36,8 @@ pub struct Export {
 /// What was found, and what a recovery would do.
 #[derive(Clone, Debug, Serialize)]
 pub struct Plan {
-    /// If false, the store is intact, and only partitions are recovered.
+    /// Whether the recovery replaces the metadata store. If false, the store is intact, and only
+    /// partitions are recovered.
     pub replaces_store: bool,
     pub copies: Vec<CopySummary>,
     pub silent_controllers: Vec<ControllerId>,
@@ -50,7 +51,7 @@ pub struct Plan {
     pub waiting: Vec<Waiting>,
     #[serde(skip)]
     pub(crate) source: ImageCopy,
-    /// The metadata of the chosen copy, with the restored topics added.
+    /// The metadata to recover from, with the topics that were restored from logs added.
     #[serde(skip)]
     pub(crate) image: ClusterImage,
 }
@@ -156,9 +157,9 @@ impl Plan {
     }
 }
 
-/// Chooses the copy of the metadata to recover from. Positions of different histories cannot be
-/// compared: an empty or restored store may have the highest. So the best copy is the one that
-/// continues the metadata of most brokers, because they have the data.
+/// Chooses the copy of the metadata to recover from: the one that equals or extends the metadata of
+/// most brokers, because they have the data. Positions alone cannot decide, since an empty or
+/// restored store may have the highest.
 fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, Error> {
     if let Some(name) = name {
         if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.reports().is_empty() {
@@ -180,7 +181,7 @@ fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, E
         (votes, !copy.image.brokers.is_empty(), is_trusted, copy.position, copy.origin)
     };
     let best = survey.images().filter(|it| it.origin != Origin::Superseded).max_by_key(rank);
-    // A store that was just bootstrapped is no copy of the lost one.
+    // Do not recover from a newly bootstrapped store, which has none of the lost metadata.
     let is_usable = |it: &&ImageCopy| {
         !it.image.brokers.is_empty()
             || it.origin == Origin::Export
@@ -254,7 +255,7 @@ fn raise_counters(image: &mut ClusterImage, survey: &Survey) {
     }
 }
 
-/// The brokers without whose logs a partition has no clean leader.
+/// Returns the brokers whose logs a partition needs before it can elect a leader cleanly.
 fn blockers(
     image: &ClusterImage,
     topic_id: Uuid,

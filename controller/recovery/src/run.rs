@@ -39,7 +39,7 @@ pub trait Operator {
     fn progress(&mut self, _step: &str) {}
 }
 
-/// Confirms every plan.
+/// An [`Operator`] that confirms every plan without asking.
 pub struct Unattended;
 
 impl Operator for Unattended {

@@ -32,7 +32,7 @@ pub(crate) struct Survey {
     /// Whether a controller has found that its store conflicts with metadata that servers have
     /// seen.
     pub(crate) store_rejected: bool,
-    /// Controllers whose copies have been read.
+    /// The controllers whose copies of the metadata have been read.
     read: BTreeSet<ControllerId>,
     /// Controllers of a release that cannot elect partition leaders by the replicas' log ends.
     pub(crate) old_controllers: BTreeSet<ControllerId>,
@@ -45,7 +45,7 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Reads the copies of the controllers that have not been asked yet: some may have started
+    /// Reads the metadata of the controllers that have not been asked yet: some may have started
     /// late.
     pub(crate) async fn read_stores(&mut self, cluster: &Cluster) -> Result<(), Error> {
         self.store_rejected |= self.quorum.is_halted();
@@ -63,12 +63,12 @@ impl Survey {
         self.copies.insert((copy.origin, copy.node), copy);
     }
 
-    /// The copies that are not empty.
+    /// The collected copies of the metadata, except for empty ones.
     pub(crate) fn images(&self) -> impl Iterator<Item = &ImageCopy> {
         self.copies.values().filter(|it| it.image.cluster_id.is_some())
     }
 
-    /// The copies that may have changes which `source` lacks.
+    /// The copies of the metadata that may have changes which `source` lacks.
     pub(crate) fn possibly_newer(&self, source: &ImageCopy) -> impl Iterator<Item = &ImageCopy> {
         self.images().filter(|it| it.origin == Origin::Superseded || !source.continues(it))
     }
@@ -96,8 +96,8 @@ impl Survey {
         let collection = Uuid::new_v4().as_u64_pair().1;
         let mut received: Vec<BrokerId> = Vec::new();
         let mut deadline = Instant::now() + BROKER_TIMEOUT;
-        // Every broker that is searching for a controller contacts one within this time, even a
-        // broker that no copy lists.
+        // Collect at least until this time, so that every broker that is searching for a controller
+        // can contact one, even a broker that the known metadata does not list.
         let earliest = Instant::now() + 5 * POLL_INTERVAL;
         while Instant::now() < deadline {
             for id in self.quorum.running() {

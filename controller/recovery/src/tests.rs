@@ -212,8 +212,9 @@ fn a_silent_broker_does_not_block_a_verified_assignment() {
     assert_eq!((plan.silent_brokers, plan.waiting), (vec![3], vec![]));
 }
 
-/// The brokers that the plan for an intact store names for a leaderless partition whose last
-/// eligible replica, on broker 1, is unverified. `logs` are those of brokers 1, 2 and so on.
+/// Plans a recovery with an intact store, and returns the brokers that a leaderless partition waits
+/// for. Its last eligible replica, on broker 1, shut down uncleanly. `logs` are those of brokers 1,
+/// 2 and so on.
 fn waiting_for(states: ReplicaStates, logs: &[LogState]) -> Vec<i32> {
     let mut image = image(&[ORDERS]);
     let (elr, states) = (vec![1].into(), states.into());
@@ -252,7 +253,8 @@ fn open(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
     })
 }
 
-/// `states` are the log states of brokers 1, 2 and so on. The other brokers are fenced.
+/// Runs an election in which brokers 1, 2 and so on report the log `states`. The other brokers are
+/// fenced.
 fn elect(partition: &Partition, states: &[LogState], accept_data_loss: bool) -> Verdict {
     let reports: LogReports =
         (1..).zip(states).map(|(id, it)| (id, report(id, &[(ORDERS, 0, *it)]))).collect();

@@ -49,7 +49,8 @@ pub struct OmittedConfig {
 struct Logs {
     name: Arc<str>,
     holders: BTreeMap<i32, Vec<BrokerId>>,
-    /// Whether at least one of the logs is not a stray. Offline and unopened logs count too.
+    /// Whether a broker holds one of these logs as a replica, not as a stray (an unassigned log).
+    /// Offline and unopened logs count too.
     in_use: bool,
 }
 
@@ -86,7 +87,8 @@ pub(crate) fn missing(
             }),
             None => !logs.in_use && !was_recovered && source.origin != Origin::Logs,
         };
-        // The topic was deleted and created again after the copy was made.
+        // Treat another topic of this name as obsolete if none of its brokers has its logs: it was
+        // deleted and created again after the metadata was copied.
         let is_obsolete = |other: &Uuid| {
             let mut replicas = image.partitions_of(name).flat_map(|it| &it.replicas);
             replaces_store
@@ -210,7 +212,8 @@ fn restore(
     let configs = match definition {
         Some(image) => configs_of(image, name),
         None => {
-            // The cluster's defaults might delete what the topic's own configuration kept.
+            // Use unlimited retention: the cluster's defaults might delete records that the topic's
+            // lost configuration kept.
             let is_internal = matches!(&**name, "__consumer_offsets" | "__transaction_state");
             let policy = if is_internal { "compact" } else { "delete" };
             let configs =

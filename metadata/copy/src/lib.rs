@@ -9,7 +9,8 @@ use metadata::log_report::LogReport;
 use metadata::{Cluster, ClusterImage, ControllerEpoch, Position, Record, codec};
 use tonic::Status;
 
-/// The maximum size of a received copy. A million partitions take a tenth of this.
+/// The maximum size of a copy of the cluster metadata received over gRPC. A million partitions take
+/// a tenth of this.
 const BYTES_MAX: usize = 1 << 30;
 /// The maximum number of partition logs reported in one message: 1.5 MB with the longest topic
 /// names.
@@ -102,7 +103,7 @@ impl ImageCopy {
         }
     }
 
-    /// Whether this copy equals `earlier`, or is a later state of the same history.
+    /// Whether this metadata equals `earlier`, or descends from it through later commits.
     pub fn continues(&self, earlier: &Self) -> bool {
         let mark = Mark::of(earlier.position, &earlier.image);
         match identity::check(&mark, StoreState::new(self.position, &self.image)) {
@@ -110,7 +111,7 @@ impl ImageCopy {
                 identity::is_same_store(&earlier.image, &self.image)
                     || earlier.image.brokers.is_empty()
             }
-            // An export lacks the mode record, and so has a different fingerprint.
+            // Tolerate a different fingerprint in an exported file, which lacks the mode record.
             Err(conflict) if conflict.kind == ConflictKind::Edited => {
                 [self.origin, earlier.origin].contains(&Origin::Export)
                     && (self.position.offset != earlier.position.offset
@@ -128,7 +129,7 @@ impl ImageCopy {
         }
     }
 
-    /// Encodes the copy as one or more messages.
+    /// Encodes this copy of the metadata as one or more gRPC messages.
     pub fn to_messages(&self, cluster_id: &str) -> Vec<MetadataCopy> {
         let head = MetadataCopy {
             cluster_id: cluster_id.to_owned(),
@@ -158,8 +159,8 @@ impl ImageCopy {
         messages
     }
 
-    /// Reads the next copy from a stream. Verifies its fingerprint, unless it is a summary without
-    /// the image.
+    /// Reads the next copy of the metadata from a gRPC stream. Verifies its fingerprint, unless it
+    /// is a summary without the image.
     pub async fn receive(
         messages: &mut (impl Stream<Item = Result<MetadataCopy, Status>> + Unpin),
         cluster_id: &str,
@@ -197,7 +198,7 @@ impl ImageCopy {
             let MetadataPosition { epoch, offset } = message.position.unwrap_or_default();
             let grpc::Epoch { generation, term } = epoch.unwrap_or_default();
             return Ok(Some(Self {
-                // Tools of earlier releases send no origin.
+                // Tools of earlier releases send no origin, so default to an exported file.
                 origin: origin.unwrap_or(Origin::Export),
                 node: message.broker_id,
                 position: Position { epoch: ControllerEpoch { generation, term }, offset },

@@ -20,22 +20,22 @@ use crate::LogError;
 use crate::error::corrupt;
 use crate::state::{Acl, Entity, State, TOPIC_RESOURCE};
 
-/// 4.4-IV2.
+/// The highest Kafka `metadata.version` that can be adopted: 4.4-IV2.
 const METADATA_VERSION_MAX: Level = 33;
-/// The values `MIGRATION` and `PRE_MIGRATION` of KIP-866.
+/// The states of an unfinished ZooKeeper migration (KIP-866): `MIGRATION` and `PRE_MIGRATION`.
 const MIGRATING: [i8; 2] = [1, 2];
 
-/// The error explains why Janus has no equivalent.
+/// The result of converting an item of Kafka's metadata. An error says why Janus has no equivalent.
 type Converted<T> = Result<T, Box<dyn Error>>;
 
 /// The metadata at the end of one node's log, including records that may be uncommitted.
 #[derive(Debug, Default)]
 pub struct KraftMetadata {
     pub end: LogEnd,
-    /// Without a cluster id, registrations and ELRs.
+    /// The converted metadata, without the cluster id, server registrations and ELRs.
     pub image: ClusterImage,
     pub brokers: BTreeSet<BrokerId>,
-    /// Empty if the voters are static (`controller.quorum.voters`).
+    /// The node ids of the KRaft voters. Empty if they are static (`controller.quorum.voters`).
     pub voters: Vec<i32>,
     /// Kafka's finalized features.
     pub features: Levels,
@@ -103,7 +103,8 @@ impl KraftMetadata {
     }
 }
 
-/// The group and transaction protocols keep their levels, because running clients rely on them.
+/// Converts Kafka's finalized features. The group and transaction protocols keep their levels,
+/// because running clients rely on them.
 fn feature_levels(kafka: &Levels) -> Result<FeatureLevels, LogError> {
     if !kafka.contains_key(METADATA_VERSION) {
         return Err(corrupt(format!("it has no {METADATA_VERSION}")));
@@ -157,7 +158,7 @@ fn config(kind: i8, name: &str, values: BTreeMap<String, String>) -> Converted<R
 }
 
 fn acl(acl: &Acl) -> Converted<AclBinding> {
-    // Such an entry would match no client, so a denial would be lost.
+    // Reject an address range: it would match no client here, so a deny rule would be lost.
     if acl.host.contains('/') {
         return Err("Janus does not match ranges of addresses".into());
     }

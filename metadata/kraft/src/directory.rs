@@ -13,9 +13,9 @@ use crate::{KraftMetadata, LogError, ReadError, Replay};
 /// Whether the last segment may end within a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// Kafka is running, and may be appending.
+    /// Accept a partial last batch, because Kafka is running and may be appending.
     Growing,
-    /// A corrupt length looks like an interrupted write, but could hide committed records.
+    /// Reject a partial last batch: it could be a corrupt length that hides committed records.
     Complete,
 }
 
@@ -47,7 +47,7 @@ pub fn read(directory: &Path, tail: Tail) -> Result<KraftMetadata, ReadError> {
 #[derive(Default)]
 struct Files {
     snapshots: BTreeMap<LogEnd, PathBuf>,
-    /// By base offset.
+    /// The segment files, by base offset.
     segments: BTreeMap<i64, PathBuf>,
 }
 

@@ -12,14 +12,15 @@ use crate::error::corrupt;
 use crate::state::State;
 use crate::{KraftMetadata, LogError};
 
-/// Twice the size of the largest batch that Kafka writes.
+/// The maximum size of a batch to read: twice the largest that Kafka writes.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
 const SNAPSHOT_HEADER: ControlRecord = ControlRecord::Other(3);
 const SNAPSHOT_FOOTER: ControlRecord = ControlRecord::Other(4);
 const VOTERS: ControlRecord = ControlRecord::Other(6);
 
-/// The log up to some offset. The default is an empty log without a snapshot.
+/// The state of a KRaft log that has been replayed up to some offset. The default is an empty log
+/// without a snapshot.
 #[derive(Default)]
 pub struct Replay {
     state: State,
@@ -52,21 +53,22 @@ impl Replay {
         Ok(replay)
     }
 
-    /// After [`LogError::Truncated`], the complete batches are applied.
+    /// Checks and applies the batches of a segment. On [`LogError::Truncated`], all complete
+    /// batches have been applied.
     pub fn segment(&mut self, base_offset: i64, file: impl Read) -> Result<(), LogError> {
         if base_offset > self.end.offset {
             check_offset(base_offset, self.end.offset)?;
         }
         let mut next_offset = base_offset;
         for_each_batch(file, |header, batch| {
-            // The CRC covers neither the offset nor the epoch.
+            // Validate the offset here and the epoch below, because the CRC covers neither.
             check_offset(header.base_offset, next_offset)?;
             next_offset = header.next_offset();
             if next_offset <= self.snapshot_end.offset {
                 return Ok(());
             }
             check_offset(header.base_offset, self.end.offset)?;
-            // A leader starts its epoch with a control batch.
+            // The epoch may increase only at a control batch, which each new leader writes first.
             let (before, epoch) = (self.end.epoch, header.partition_leader_epoch);
             if epoch < before || (epoch > before && !header.is_control()) {
                 return Err(corrupt(format!("epoch {epoch} cannot follow epoch {before}")));
@@ -81,7 +83,7 @@ impl Replay {
         convert(self.state, self.end, self.voters)
     }
 
-    /// Returns the first record of a control batch.
+    /// Applies the records of a batch. For a control batch, returns its first record.
     fn apply(
         &mut self,
         header: &BatchHeader,

@@ -45,7 +45,7 @@ const REGISTER_CONTROLLER: u32 = 27;
 const CLEAR_ELR: u32 = 28;
 const UNREGISTER_CONTROLLER: u32 = 29;
 
-/// Pairs of entity type and name, sorted.
+/// A client quota entity, as sorted pairs of entity type and name.
 pub(crate) type Entity = Vec<(String, Option<String>)>;
 
 #[derive(Default)]
@@ -53,12 +53,12 @@ pub(crate) struct State {
     pub(crate) features: BTreeMap<String, i16>,
     pub(crate) brokers: BTreeSet<i32>,
     pub(crate) topics: BTreeMap<Uuid, String>,
-    /// By topic id and index. Their topic name is empty.
+    /// The partitions, by topic id and index. Their topic name is left empty.
     pub(crate) partitions: BTreeMap<Uuid, BTreeMap<i32, Partition>>,
-    /// By resource type and name.
+    /// The dynamic configurations, by resource type and name.
     pub(crate) configs: BTreeMap<(i8, String), BTreeMap<String, String>>,
     pub(crate) acls: BTreeMap<Uuid, Acl>,
-    /// By user and mechanism.
+    /// The SCRAM credentials, by user and mechanism.
     pub(crate) credentials: BTreeMap<(String, i8), ScramCredential>,
     pub(crate) quotas: BTreeMap<(Entity, String), f64>,
     pub(crate) producer_ids: Option<ProducerIds>,
@@ -80,7 +80,7 @@ pub(crate) struct Acl {
 }
 
 impl State {
-    /// Takes the value of the next record.
+    /// Applies the next encoded metadata record, or buffers it while a transaction is open.
     pub(crate) fn append(&mut self, value: Bytes) -> Result<(), LogError> {
         let mut d = Decoder::new(value);
         let frame = d.unsigned_varint()?;
@@ -105,7 +105,7 @@ impl State {
         Ok(())
     }
 
-    /// Reads a record up to the last field that an adoption needs.
+    /// Decodes and applies one record. Fields after the last one that Janus needs are not read.
     fn apply(&mut self, kind: u32, version: u32, d: &mut Decoder) -> Result<(), LogError> {
         match (kind, version) {
             (REGISTER_BROKER, 0..=4) => _ = self.brokers.insert(d.i32()?),
@@ -143,7 +143,7 @@ impl State {
                 };
             }
             (PRODUCER_IDS, 0) => {
-                // Snapshots do not keep the broker.
+                // Ignore which broker got the block, because Kafka's snapshots do not keep that.
                 let (_broker, _broker_epoch, next) = (d.i32()?, d.i64()?, d.i64()?);
                 self.producer_ids = Some(ProducerIds { next, broker: -1, broker_epoch: -1 });
             }
@@ -151,7 +151,8 @@ impl State {
             (DELEGATION_TOKEN, 0) => _ = self.delegation_tokens.insert(token_id(d)?),
             (REMOVE_DELEGATION_TOKEN, 0) => _ = self.delegation_tokens.remove(&string(d)?),
             (ZK_MIGRATION_STATE, 0) => self.zk_migration_state = d.i8()?,
-            // Servers register again, and leaders are elected by comparing logs.
+            // Ignore these records: servers register again with Janus, and leaders are elected by
+            // comparing logs.
             (BROKER_REGISTRATION_CHANGE, 0..=3)
             | (FENCE_BROKER | UNFENCE_BROKER | CLEAR_ELR | NO_OP, 0)
             | (REGISTER_CONTROLLER | UNREGISTER_CONTROLLER, 0) => {}
@@ -184,7 +185,7 @@ impl State {
         Ok(())
     }
 
-    /// The record has no epochs: every reader counts the changes.
+    /// Applies a `PartitionChangeRecord`. It carries no epochs, so they are incremented here.
     fn change_partition(&mut self, d: &mut Decoder) -> Result<(), LogError> {
         let (index, topic) = (d.i32()?, d.uuid()?);
         let partition = self.partitions.get_mut(&topic).and_then(|it| it.get_mut(&index));

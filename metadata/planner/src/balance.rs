@@ -7,13 +7,14 @@ use std::ops::RangeInclusive;
 use super::load::Load;
 use super::{Brokers, Placement, Sizes, changed};
 
-/// Brokers within 1/25 of the mean are less than 10 % apart.
+/// A broker is balanced if its bytes are within 1/25 of the mean. Such brokers are less than 10 %
+/// apart.
 const TOLERANCE_DIVISOR: u64 = 25;
 const TOLERANCE_BYTES_MIN: u64 = 64 << 10;
-/// Each search for a swap reads the whole assignment.
+/// The maximum number of searches for replicas to swap, each of which reads the whole assignment.
 const SWAP_SEARCHES_MAX: usize = 500;
 
-/// Replicas on brokers that are not available stay where they are.
+/// Plans the reassignments that balance a cluster. Replicas on unavailable brokers do not move.
 pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Vec<Placement> {
     let mut load = Load::of(partitions, brokers, sizes);
     move_replicas(&mut load, spread_topic);
@@ -23,7 +24,8 @@ pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Ve
     let even = mean.saturating_sub(tolerance)..=mean + tolerance;
     let mut searches = SWAP_SEARCHES_MAX;
     loop {
-        // First without overshooting, so that few bytes are copied.
+        // First try moves of at most half the gap between two brokers. They cannot overshoot, so
+        // few bytes are copied.
         for divisor in [2, 1] {
             move_replicas(&mut load, |load, index, source| {
                 level_bytes(load, index, source, &even, divisor)
@@ -71,7 +73,8 @@ fn neutral_targets(load: &Load<'_>, index: usize, source: i32) -> impl Iterator<
     load.targets(index, source).filter(move |id| replicas(*id) < replicas(source))
 }
 
-/// How many more bytes `source` has than `target`, if either is out of range.
+/// How many more bytes `source` has than `target`, if `source` is above the balanced range `even`
+/// or `target` is below it.
 fn excess(load: &Load<'_>, source: i32, target: i32, even: &RangeInclusive<u64>) -> Option<u64> {
     let (more, fewer) = (load.total(source).bytes, load.total(target).bytes);
     more.checked_sub(fewer).filter(|_| more > *even.end() || fewer < *even.start())

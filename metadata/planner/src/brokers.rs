@@ -1,4 +1,5 @@
-//! The brokers as every plan sees them. A broker's rack counts whether or not it may get replicas.
+//! The brokers' racks and availability, for replica placement. A broker's rack counts even if the
+//! broker may get no new replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Availability {
     Available,
-    /// Cordoned, being drained or shutting down: it gets none.
+    /// The broker gets no new replicas, because it is cordoned, being drained or shutting down.
     Excluded,
-    /// Nothing is moved to it. A new partition uses it if its rack has no other broker left.
+    /// No replica is moved to the broker. A new partition uses it only if its rack has no other
+    /// broker left.
     Fenced,
 }
 

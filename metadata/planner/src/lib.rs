@@ -24,11 +24,11 @@ pub type PartitionName = (String, i32);
 /// The replicas of one partition. The first one is the preferred leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// Ids of brokers.
+    /// The ids of the brokers that hold the replicas.
     pub replicas: Vec<i32>,
 }
 

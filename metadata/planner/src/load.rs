@@ -12,7 +12,8 @@ pub(super) struct Share {
     pub(super) bytes: u64,
 }
 
-/// Partitions are identified by their index in the list that it was made from.
+/// A planned assignment and the load that it puts on each broker. Partitions are identified by
+/// their index in `before`.
 pub(super) struct Load<'a> {
     pub(super) brokers: &'a Brokers,
     before: &'a [Placement],
@@ -65,7 +66,7 @@ impl<'a> Load<'a> {
         self.totals.get(&broker).copied().unwrap_or_default()
     }
 
-    /// A broker's share of the topic that a partition belongs to.
+    /// The load that the topic of partition `index` puts on `broker`.
     pub(super) fn in_topic(&self, index: usize, broker: i32) -> Share {
         self.topics.get(&(self.topic(index), broker)).copied().unwrap_or_default()
     }
@@ -85,7 +86,8 @@ impl<'a> Load<'a> {
                 && !self.shares_rack(index, source, target))
     }
 
-    /// Whether `target` can take the replica on `source`. Only a replica that must leave its broker may cost a rack.
+    /// Whether the replica on `source` can move to `target`. The partition may end up in fewer
+    /// racks only if `source` is unavailable.
     pub(super) fn can_move(&self, index: usize, source: i32, target: i32) -> bool {
         !self.replicas(index).contains(&target)
             && (self.keeps_racks(index, source, target) || !self.brokers.is_available(source))
@@ -95,7 +97,8 @@ impl<'a> Load<'a> {
         self.brokers.available().filter(move |id| self.can_move(index, source, *id))
     }
 
-    /// Prefers an unused rack, then few replicas of the topic, then few bytes.
+    /// Chooses a new broker for the replica on `source`. Prefers an unused rack, then few replicas
+    /// of the topic, then few bytes.
     pub(super) fn best_target(&self, index: usize, source: i32) -> Option<i32> {
         self.targets(index, source).min_by_key(|id| {
             let total = self.total(*id);
@@ -123,7 +126,7 @@ impl<'a> Load<'a> {
         self.count(index, true);
     }
 
-    /// Adds a partition to the shares of its brokers, or subtracts it.
+    /// Adds a partition to the load of its brokers, or subtracts it if `adds` is false.
     fn count(&mut self, index: usize, adds: bool) {
         let (topic, size) = (self.topic(index), self.sizes[index]);
         for (position, id) in self.after[index].replicas.iter().enumerate() {

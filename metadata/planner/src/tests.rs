@@ -1,4 +1,4 @@
-//! Tests of the plans.
+//! Tests of replica placement and reassignment plans.
 
 use std::collections::BTreeSet;
 
@@ -174,7 +174,7 @@ impl Cluster {
         BTreeSet::from_iter(replicas.iter().map(|id| self.racks[id])).len()
     }
 
-    /// Checks what holds for every move, and returns the replicas before it.
+    /// Asserts the invariants of a planned reassignment, and returns the previous replicas.
     fn check_move(&self, moved: &Placement) -> &[i32] {
         let before = &self.partitions[moved.partition as usize].replicas;
         assert_eq!(BTreeSet::from_iter(&moved.replicas).len(), before.len(), "{moved:?} {self:?}");

@@ -35,7 +35,7 @@ pub(crate) struct AddressTracker {
 }
 
 impl AddressTracker {
-    /// Never returns.
+    /// Periodically locates each quorum member, and stores changed addresses. Never returns.
     pub(crate) async fn run(self) {
         loop {
             let members = self.raft.metrics().borrow_watched().membership_config.clone();
@@ -63,11 +63,12 @@ impl AddressTracker {
             return None;
         }
         let Some(first) = self.first_responding(key, &candidates).await else {
-            // Such an address may lead to any controller, so it serves only for the announcement.
+            // Announce this controller's address through the bootstrap servers. Do not use them as
+            // a route, because each may lead to any controller.
             self.first_responding(key, &self.configured.bootstrap_servers).await;
             return None;
         };
-        // A member that has just started may have missed the requests to its better addresses.
+        // Retry the preferred addresses: the member may have started just after they were tried.
         let best = self.first_responding(key, &candidates[..first]).await.unwrap_or(first);
         let endpoint = candidates[best].clone();
         self.links.routes.set(key, &endpoint);
@@ -81,7 +82,8 @@ impl AddressTracker {
             if is_me { self.configured.own.clone() } else { self.links.routes.announced(key) };
         let all = [self.configured.voters.get(&key.id).cloned(), Some(stored.into()), announced];
         let mut candidates = Vec::from_iter(all.into_iter().flatten());
-        // A controller reaches itself at addresses that are useless to other machines.
+        // Drop this controller's own loopback addresses if other members are on other machines,
+        // which could not use them.
         let is_distributed =
             members.nodes().any(|(it, node)| *it != key && !is_loopback(host(&node.endpoint)));
         candidates.retain(|it| {
@@ -108,7 +110,7 @@ impl AddressTracker {
             return;
         }
         let change = self.raft.change_membership(ChangeMembers::SetNodes(moved.clone()), true);
-        // The next check repeats a change that failed.
+        // Ignore a failure: the next periodic check retries the change.
         if let Ok(Ok(_)) = timeout(CHANGE_TIMEOUT, change).await {
             for (key, Member { endpoint }) in moved {
                 tracing::info!("Changed the address of controller {} to {endpoint}", key.id);

@@ -21,7 +21,8 @@ use crate::config::OpenError;
 use crate::database::{corrupt, unreadable};
 use crate::types::{decode, encode};
 
-/// Fixed and smaller than a sector, so that an overwrite is atomic and allocates nothing.
+/// The size of the checkpoint file. It is fixed and smaller than a sector, so that an overwrite is
+/// atomic and allocates nothing.
 const FILE_BYTES: usize = 64;
 const CHECKSUM_BYTES: usize = 4;
 

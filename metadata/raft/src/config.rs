@@ -15,7 +15,7 @@ use crate::types::NodeKey;
 /// One controller of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// `node.id`.
+    /// The controller's `node.id`.
     pub id: ControllerId,
     /// `host:port` of its gRPC services.
     pub endpoint: String,
@@ -28,9 +28,9 @@ pub struct Voter {
 pub struct Addresses {
     /// The address that this controller advertises.
     pub own: Option<String>,
-    /// `controller.quorum.voters`.
+    /// The address of each voter in `controller.quorum.voters`.
     pub voters: BTreeMap<ControllerId, String>,
-    /// `controller.quorum.bootstrap.servers`.
+    /// The addresses in `controller.quorum.bootstrap.servers`.
     pub bootstrap_servers: Vec<String>,
 }
 

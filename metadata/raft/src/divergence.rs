@@ -32,7 +32,8 @@ impl DivergenceCheck {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let term = leader.leader_id.term;
-        // A deposed leader may have any uncommitted entries. openraft rejects it by its vote.
+        // Skip the check for a deposed leader: its uncommitted entries may differ, and openraft
+        // rejects its stale vote anyway.
         let is_current = leader >= metrics.vote;
         let committed =
             metrics.local_committed.filter(|it| is_current && term >= it.leader_id.term);

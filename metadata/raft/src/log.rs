@@ -68,7 +68,7 @@ impl LogStore {
         snapshot_index: Option<u64>,
     ) -> io::Result<Option<u64>> {
         let after = |id: Option<LogId>| id.map_or(0, |it| it.index + 1);
-        // Raft reads every entry that was not purged, also those that a snapshot covers.
+        // Also check the unpurged entries that a snapshot covers, because raft reads those too.
         let (mut next, mut gap) = (after(self.purged()?).min(after(covered)), false);
         self.database.storage.scan(0..u64::MAX, &mut |index, _| {
             gap = index > next;
@@ -149,9 +149,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.database.flushed().await
     }
 
-    /// The saved commit position is durable only after the next sync. A controller that restarts
-    /// with an older value replays less of the log before the leader contacts it, which is
-    /// harmless.
+    /// Saves the commit position without a sync. A controller that restarts with an older value
+    /// replays less of the log before the leader contacts it, which is harmless.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.database.put(COMMITTED, &committed.map(format::LogId::from))
     }

@@ -15,11 +15,11 @@ use openraft::type_config::TypeConfigExt;
 
 use crate::types::{Member, Metrics, NodeKey, Raft, TypeConfig};
 
-/// Voters get the leader's lease to respond, but at least this long.
+/// The minimum time that voters get to respond. The leader's lease applies if it is longer.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A set of voters that could not commit.
+/// The error for a voter set in which too few voters are in sync to commit.
 #[derive(Debug)]
 pub(crate) struct NoMajority {
     blocker: Blocker,
@@ -40,13 +40,13 @@ pub(crate) async fn check(
     let new: BTreeSet<NodeKey> = match change {
         ChangeMembers::AddVoterIds(added) => old.union(added).copied().collect(),
         ChangeMembers::RemoveVoters(removed) => old.difference(removed).copied().collect(),
-        // The other changes that this crate makes concern observers and endpoints.
+        // Other changes need no check: they affect only observers and endpoints.
         _ => return Ok(()),
     };
     let committed = initial.cluster_committed.map(|it| it.index);
     let started = TypeConfig::now();
     let deadline = tokio::time::Instant::now() + lease.max(RESPONSE_TIMEOUT_MIN);
-    // This fails only if raft has stopped, and then no voter responds.
+    // Ignore a failure: it means that raft has stopped, and then no voter responds.
     let _ = raft.trigger().heartbeat().await;
     loop {
         let now = metrics(raft);

@@ -175,7 +175,8 @@ impl RaftStore {
         let (raft, lease) = (self.raft.clone(), self.links.timing.lease);
         let permit = self.changing.clone().try_acquire_owned();
         let permit = permit.map_err(|_| QuorumError::InProgress)?;
-        // Spawned, so that the permit outlives a caller that is cancelled.
+        // Run the change in its own task, so that it keeps the permit even if the caller is
+        // cancelled.
         let checked = tokio::spawn(async move {
             let _permit = permit;
             if let Err(rejection) = precondition::check(&raft, &change, lease).await {
@@ -190,7 +191,7 @@ impl RaftStore {
         });
         let outcome = checked.await.map_err(|error| QuorumError::Unavailable(error.to_string()))?;
         if matches!(outcome, Err(QuorumError::Invalid(_))) {
-            // A deposed leader gets no responses, which says nothing about the voters.
+            // Report lost leadership instead, if that is why the voters did not respond.
             self.check_leader()?;
         }
         outcome

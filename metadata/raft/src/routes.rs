@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use crate::types::NodeKey;
 
-/// The longest DNS name with a port.
+/// The maximum length of an announced address: the longest DNS name with a port.
 const ENDPOINT_BYTES_MAX: usize = 260;
 
-/// Has at most one entry for each member.
+/// The current route to each quorum member.
 #[derive(Default)]
 pub(crate) struct Routes(Mutex<BTreeMap<NodeKey, Route>>);
 
@@ -32,7 +32,7 @@ impl Routes {
         self.lock().entry(key).or_default().address = Some(address.into());
     }
 
-    /// Returns to the `stored` address unless the current one is among the `candidates`.
+    /// Resets a member's route to the `stored` address, unless it is among the `candidates`.
     pub(crate) fn restrict(&self, key: NodeKey, candidates: &[String], stored: &str) {
         if self.get(key).is_none_or(|it| !candidates.contains(&it)) {
             self.set(key, stored);
@@ -47,7 +47,7 @@ impl Routes {
         self.lock().get(&key)?.announced.clone()
     }
 
-    /// Ignores controllers that are not members.
+    /// Records the address that a member announced. Ignores invalid addresses and non-members.
     pub(crate) fn record_announcement(&self, key: NodeKey, endpoint: String) {
         if endpoint.len() <= ENDPOINT_BYTES_MAX
             && config::parse_host_port(&endpoint).is_some()

@@ -244,7 +244,7 @@ impl Service for RaftService {
         let from = self.check(&frame, authenticated.as_ref())?;
         self.check_candidate(from)?;
         let request: VoteRequest = message(&frame)?;
-        // The candidate may know of the leader's death before this controller does.
+        // Check whether the leader has exited before voting: the candidate may have noticed first.
         self.failover.release_dead_leader(Some(from)).await;
         let request = openraft::raft::VoteRequest::from(request);
         let (candidate, term) = (from.id, request.vote.leader_id.term);
@@ -347,7 +347,7 @@ async fn end_term_with_two_leaders(raft: &Raft, own: Vote, received: Vote) -> Re
         sender.voted_for.id,
         known.term
     );
-    // Without a pre-vote, which the voters would reject while they have a leader.
+    // Skip the pre-vote, which the voters would reject while they have a leader.
     raft.trigger().elect(false).await.map_err(stopped)
 }
 

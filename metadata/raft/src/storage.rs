@@ -57,7 +57,8 @@ impl BlockingWork {
     ) -> io::Result<T> {
         match self {
             Self::OnThreads => match tokio::task::spawn_blocking(work).await {
-                // The runtime is shutting down, and is about to drop the calling task.
+                // Wait forever: the runtime is shutting down, and is about to drop the calling
+                // task.
                 Err(error) if error.is_cancelled() => std::future::pending().await,
                 finished => finished.map_err(io::Error::other)?,
             },

@@ -58,7 +58,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct RaftStore {
     pub(crate) raft: Raft,
     pub(crate) links: Arc<Links>,
-    /// One permit, so that the voters do not change between the check of a change and its proposal.
+    /// Serializes voter changes, so that the voters stay the same between the check of a change and
+    /// its proposal.
     pub(crate) changing: Arc<Semaphore>,
     config: RaftConfig,
     database: Database,
@@ -67,7 +68,7 @@ pub struct RaftStore {
     leadership: watch::Receiver<Leadership>,
     /// Background tasks, which are aborted when the store is closed or dropped.
     tasks: Mutex<JoinSet<()>>,
-    /// `None` in a simulation, which has one thread for everything.
+    /// The thread that runs raft. `None` in a simulation, which has one thread for everything.
     thread: Option<Arc<RaftThread>>,
 }
 
@@ -78,7 +79,8 @@ impl RaftStore {
     /// inside a tokio runtime.
     pub async fn open(config: RaftConfig) -> Result<Self, OpenError> {
         config.check()?;
-        // An unfinished snapshot may have filled the disk.
+        // Remove unfinished snapshots before opening RocksDB, because they may have filled the
+        // disk.
         snapshot::remove_unfinished(&config.directory)?;
         let storage = Arc::new(Rocks::open(&config.directory, config.directory_id)?);
         Self::open_on(storage, config).await

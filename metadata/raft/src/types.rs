@@ -66,7 +66,7 @@ pub(crate) struct Member {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Batch {
     pub epoch: ControllerEpoch,
-    /// Encoded by the crate `metadata`.
+    /// The metadata records, as encoded by the crate `metadata`.
     #[serde(with = "blob")]
     pub records: Bytes,
 }

@@ -133,7 +133,7 @@ pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
     let mut records = remove_from_isrs(state, id, Rules::new(state).stopped_uncleanly(id));
     records.push(Record::LastBrokerEpoch(last_broker_epoch(state.image)));
     records.push(Record::BrokerRemoved(id));
-    // A later broker with this id starts uncordoned.
+    // Remove `cordoned.log.dirs`, so that a later broker with this id starts uncordoned.
     let resource = ConfigResource::Broker(id);
     let mut values =
         state.image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();

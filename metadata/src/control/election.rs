@@ -144,8 +144,9 @@ pub(super) fn change(
         (None, None) => before.last_known_leader.or(after.elr.first().copied()),
     };
     let replica_removed = before.replicas.iter().any(|it| !after.replicas.contains(it));
-    // An offline replica may return with another log. The new epoch fences the fetches of the old
-    // one, and makes the leader forget its position even if it never sees the offline state.
+    // Bump the leader epoch when a replica goes offline, because it may return with another log.
+    // That fences its old fetches, and makes the leader forget its position even if it never sees
+    // the offline state.
     let replica_lost = after.leader.is_some()
         && after.states.offline.iter().any(|it| !before.states.offline.contains(it));
     if after.leader != before.leader || replica_removed || replica_lost {

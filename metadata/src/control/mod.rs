@@ -160,11 +160,11 @@ pub struct CreateTopic {
     pub name: Arc<str>,
     /// The topic id. The caller generates it, because `decide` uses no random numbers.
     pub id: Uuid,
-    /// -1 means `num.partitions`.
+    /// The number of partitions, or -1 for `num.partitions`.
     pub partitions: i32,
-    /// -1 means `default.replication.factor`.
+    /// The replication factor, or -1 for `default.replication.factor`.
     pub replication_factor: i16,
-    /// If empty, the controller places the replicas.
+    /// The replicas of each partition. If empty, the controller places them.
     pub assignments: Vec<Vec<BrokerId>>,
     pub configs: BTreeMap<String, String>,
     pub validate_only: bool,
@@ -236,8 +236,8 @@ pub type Outcome = Result<Vec<Record>, ControlError>;
 pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> Outcome {
     let mut records = decide_changes(defaults, image, command)?;
     if image.level() >= DATA_SAFETY {
-        // To keep failovers fast, fencing records no global proof of removed replicas. If it does
-        // complete a reassignment, a removed replica may keep its log, unserved, as a stray.
+        // To keep failovers fast, fencing skips the search for removed replicas. If it does
+        // complete a reassignment, the removed replica's log may stay on disk, unserved.
         let assignments = match command {
             Command::FenceBroker { .. } => Assignments::Unchanged,
             _ => Assignments::MayHaveChanged,

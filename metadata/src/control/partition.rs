@@ -20,7 +20,8 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     check_epochs(partition, request)?;
     check_isr(partition, request)?;
     for (member, epoch) in &request.isr {
-        // `change` removes a read-only member as soon as a writable one can take over.
+        // A read-only replica may stay in the ISR but not join it. `change` removes it as soon as a
+        // writable member can take over.
         let may_be_in_sync = match partition.replica_state(*member) {
             ReplicaState::Online => true,
             ReplicaState::ReadOnly => partition.isr.contains(member),
@@ -48,7 +49,8 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     Ok(vec![after.map_or_else(|| Record::Partition(partition.clone()), Record::from)])
 }
 
-/// If the sender has higher epochs than this controller knows, this controller is stale.
+/// Checks the request's leader and partition epochs. If they are higher than this controller knows,
+/// this controller is stale.
 fn check_epochs(partition: &Partition, request: &AlterPartition) -> Result<(), ControlError> {
     if request.leader_epoch > partition.leader_epoch
         || request.partition_epoch > partition.partition_epoch
@@ -96,8 +98,9 @@ fn check_isr(partition: &Partition, request: &AlterPartition) -> Result<(), Cont
     Ok(())
 }
 
-/// A follower must be active, and must fetch with its registered broker epoch (KIP-903). The leader
-/// may be in controlled shutdown, because this request hands over its leadership.
+/// Whether `member` may be in the ISR. A follower must be active, and fetch with its registered
+/// broker epoch (KIP-903). The leader may be in controlled shutdown, because this request hands
+/// over its leadership.
 fn is_eligible(state: State<'_>, leader: BrokerId, member: BrokerId, epoch: i64) -> bool {
     state.image.brokers.get(&member).is_some_and(|broker| {
         !broker.fenced
@@ -127,7 +130,7 @@ pub(super) fn set_replica_state(state: State<'_>, request: &SetReplicaState) -> 
     }
     let states = partition.states.with(broker, request.state);
     let after = match request.state {
-        // The log may return without its end, or from a backup.
+        // Treat this as an unclean shutdown: the log may return truncated, or from a backup.
         ReplicaState::Offline => {
             change(partition, Rules::new(state).stopped_uncleanly(broker), |after| {
                 after.states = states;

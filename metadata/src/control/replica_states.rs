@@ -1,12 +1,12 @@
-//! Keeps a partition's states consistent with its replicas, ISR and ELR. Below `janus.version` 4
-//! they stay empty.
+//! Keeps a partition's replica states (such as offline or read-only) consistent with its replicas,
+//! ISR and ELR. Below `janus.version` 4 they stay empty.
 
 use super::state::State;
 use crate::features::REPLICA_STATES;
 use crate::{BrokerId, Partition, RemovedReplica, ReplicaStates};
 
 /// The number of removed replicas that a partition remembers. A broker whose entry was dropped
-/// keeps its log as a stray.
+/// keeps its log on disk, unserved.
 const REMOVED_MAX: usize = 8;
 
 /// Updates the states for the change from `before` to `after`, which has its final leader epoch.
@@ -25,7 +25,8 @@ pub(super) fn update(
     states.offline.retain(is_replica);
     states.read_only.retain(is_replica);
 
-    // Below the minimum nothing is committed, so each former member once had every committed record.
+    // Keep former ISR and ELR members in the last known ELR. Nothing is committed below the minimum
+    // ISR, so each of them once had every committed record.
     if state.defaults.elr_enabled && after.isr.len() < min_isr {
         let former = before.isr.iter().chain(&before.elr).chain(&before.states.last_known_elr);
         let is_eligible = |id: &BrokerId| after.isr.contains(id) || after.elr.contains(id);
@@ -48,13 +49,15 @@ pub(super) fn update(
 
     states.removed.retain(|it| !is_replica(&it.broker));
     if may_have_lost_records {
-        // The crash may have preceded these removals, whose brokers may still have their logs.
+        // Make previously removed replicas keep their logs: the crash may have preceded their
+        // removal, so they may have the lost records.
         states.removed.iter_mut().for_each(|it| it.leader_epoch = RemovedReplica::KEEP_RECORDS);
     }
     for &broker in before.replicas.iter().filter(|id| !is_replica(id)) {
         let leader_epoch = match is_unreconciled(&broker) {
             true => RemovedReplica::KEEP_RECORDS,
-            // An active broker learns of a removal at once, so a global proof lasts long enough.
+            // Add no entry for an active broker. It learns of the removal at once, before the
+            // cluster-wide `DeletionProof` of it is dropped.
             false if state.image.is_active(broker) => continue,
             false => after.leader_epoch,
         };

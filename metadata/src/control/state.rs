@@ -20,11 +20,12 @@ pub struct Defaults {
     pub unclean_leader_election: bool,
     /// Keep eligible leader replicas (KIP-966).
     pub elr_enabled: bool,
-    /// Zero disables [`crate::unclean_recovery`].
+    /// How long an election after an unclean shutdown waits for brokers that are down. Zero
+    /// disables [`crate::unclean_recovery`].
     pub unclean_recovery_timeout: Duration,
     pub healing: crate::healing::Options,
     pub delete_topic_enable: bool,
-    /// What brokers and tools compare with other servers' settings.
+    /// The settings that this controller reports, for comparison with those of other servers.
     pub reported: Arc<[config::compared::Reported]>,
 }
 

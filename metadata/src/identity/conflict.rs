@@ -27,7 +27,7 @@ impl ConflictKind {
         Conflict { kind: self, detail: detail.into() }
     }
 
-    /// Whether the store and the server have no common history. Either of them may then be the
+    /// Whether the store and the server's metadata have no common origin. Either may then be the
     /// misconfigured one.
     pub fn is_unrelated(self) -> bool {
         matches!(self, Self::Empty | Self::Foreign)

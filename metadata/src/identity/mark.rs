@@ -66,8 +66,8 @@ impl Mark {
         }
     }
 
-    /// For a broker that has logs but no metadata checkpoint: its directory ids and the topic ids
-    /// of its logs.
+    /// Builds the summary for a broker that has logs but no metadata checkpoint, from its directory
+    /// ids and the topic ids of its logs.
     pub fn of_logs(directories: Vec<Uuid>, topics: impl IntoIterator<Item = Uuid>) -> Self {
         Self { directories, topics: topics.into_iter().take(LOGS_MAX).collect(), ..Self::default() }
     }

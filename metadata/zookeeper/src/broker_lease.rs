@@ -156,7 +156,8 @@ impl Holder {
                 _ = watcher.changed() => {}
                 error = &mut leased => return Err(error),
                 Some(done) = self.released.recv() => {
-                    // Another lease of this broker may have just taken over the znode.
+                    // Delete the znode only if this session still owns it: another lease of this
+                    // broker may have just taken it over.
                     client.sync("/").await.ok();
                     let current = client.check_stat(&path).await.ok().flatten();
                     if current.is_some_and(|it| it.ephemeral_owner == client.session_id().0) {

@@ -29,14 +29,14 @@ const ATTEMPTS_MAX: usize = 5;
 /// Maximum number of repairs per transaction when the tree differs from the cached image.
 const REPAIRS_MAX: usize = 3;
 
-/// The offset of the last commit, and the znode version of `/janus/offset`.
+/// The metadata offset of the controller's last commit, and the znode version of `/janus/offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
     pub(crate) offset: Offset,
     pub(crate) version: i32,
     /// The format version of the tree.
     pub(crate) format: u32,
-    /// See [`OffsetJson::digest`].
+    /// The hash of the metadata after the last commit; see [`OffsetJson::digest`].
     pub(crate) digest: Option<u64>,
 }
 

@@ -21,7 +21,7 @@ pub struct ZooKeeperConfig {
     /// opens: other controllers consider this process dead if it refuses connections.
     pub endpoint: String,
     pub cluster_id: String,
-    /// From this controller's `meta.properties`.
+    /// This controller's directory id, from `meta.properties`.
     pub directory_id: Uuid,
     /// `janus.zookeeper.ignored.metadata`: kinds of unsupported Kafka metadata that are tolerated.
     pub ignored_metadata: Vec<String>,
@@ -111,15 +111,15 @@ const SESSION_TIMEOUT_MS_MIN: u32 = 100;
 /// The validated connection settings of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ensemble {
-    /// `host:port,...`
+    /// The ZooKeeper servers, as `host:port,...`.
     pub(crate) servers: String,
-    /// Starts with a slash. Empty if there is no chroot.
+    /// The chroot path with its leading slash, or empty if there is none.
     pub(crate) chroot: String,
     pub(crate) session_timeout: Duration,
 }
 
 impl Ensemble {
-    /// `addresses` overrides the addresses of the servers in `connect`.
+    /// Parses and validates the settings. `addresses` overrides the server addresses in `connect`.
     pub(crate) fn new(
         connect: &str,
         addresses: &BTreeMap<String, String>,

@@ -22,7 +22,7 @@ const LISTS_IN_FLIGHT: usize = 256;
 /// Maximum number of attempts to read a tree that another controller is writing to.
 const TRIES_MAX: usize = 5;
 
-/// The metadata read from the znodes, as of one commit offset.
+/// The metadata read from the znodes, as of one controller commit.
 pub(crate) struct Loaded {
     pub(crate) cursor: Cursor,
     pub(crate) tree: Assembled,

@@ -55,7 +55,7 @@ pub struct ZooKeeperStore {
     ensemble: Ensemble,
     state: Arc<ElectionState>,
     requests: mpsc::Sender<Request>,
-    /// The lock serializes loads and commits.
+    /// The cached contents of the znodes. The lock serializes loads and commits.
     cache: Mutex<Cache>,
     committed: AtomicU64,
     /// The current size limit of a transaction. Halved whenever the ensemble keeps closing the
@@ -106,7 +106,7 @@ pub struct EnsembleView {
     /// The negotiated session timeout. `None` if there is no session.
     pub session_timeout: Option<Duration>,
     pub leadership: Leadership,
-    /// The newest offset that this store loaded or committed.
+    /// The newest metadata offset that this store loaded or committed.
     pub committed_offset: Offset,
     /// The live controllers, including the active one.
     pub candidates: Vec<Candidate>,

@@ -125,7 +125,7 @@ pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Erro
             paths.extend(descendants(client, root).await?);
         }
     }
-    // Reading every topic is worthwhile only when a tree comes from Kafka.
+    // Scan the topic configs only if Janus has never used this tree, since that reads every topic.
     if janus.is_none() {
         paths.extend(descendants(client, "/config/topics").await?);
     }

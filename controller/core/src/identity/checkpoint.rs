@@ -64,7 +64,8 @@ impl CheckpointFile {
         Self { inline: true, ..Self::new(directory) }
     }
 
-    /// The controller's directory, unless the controller has served from it.
+    /// Returns the controller's directory if it has no checkpoint file, which means that the
+    /// controller has never served from it.
     pub(crate) fn unused_directory(&self) -> Option<&Path> {
         matches!(self.path().try_exists(), Ok(false)).then_some(&self.directory)
     }
@@ -73,7 +74,8 @@ impl CheckpointFile {
         self.directory.join(FILE)
     }
 
-    /// Reads the checkpoint. An unreadable file still proves that this controller has served.
+    /// Reads the checkpoint. An unreadable file yields one that says only that this controller has
+    /// served before.
     pub(super) fn read(&self) -> Checkpoint {
         let decode =
             |bytes: Vec<u8>| frame::decode(&bytes).map(|it| it.0).map_err(io::Error::other);

@@ -28,7 +28,8 @@ impl Report {
     }
 }
 
-/// Everything that this controller knows about the history of the cluster.
+/// What this controller and the other servers have seen of the metadata. A store is checked against
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) checkpoint: Checkpoint,
@@ -58,7 +59,8 @@ impl Evidence {
                 return Err(rejected.conflict.clone());
             }
             match check(mark, store) {
-                // Most brokers accept the store, so this controller is the one with the wrong disk.
+                // Ignore the conflict: most brokers accept the store, so this controller is the one
+                // with the wrong disk.
                 Err(conflict) if conflict.kind.is_unrelated() && self.is_confirmed(store) => {}
                 result => result?,
             }

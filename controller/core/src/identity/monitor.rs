@@ -23,7 +23,8 @@ use crate::switch::StoreMultiplexer;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// A standby sends its mark to all voters if no leader has checked it for this long.
+/// A standby sends its [`Mark`] (a summary of the metadata that it has seen) to all voters if no
+/// leader has checked it for this long.
 const UNCHECKED_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct Monitor {
@@ -32,7 +33,8 @@ pub(crate) struct Monitor {
     file: Option<CheckpointFile>,
     /// The checkpoint that is on disk, or `None` after a failed write.
     written: Mutex<Option<Checkpoint>>,
-    /// Notified when the leader has checked this controller's mark.
+    /// Notified when the leader has checked its store against the metadata that this controller has
+    /// seen.
     checked: Notify,
 }
 
@@ -123,8 +125,9 @@ impl Monitor {
         }
     }
 
-    /// Sends the mark to all voters while no leader checks it. A restored store can have a leader
-    /// that this controller never learns of, for example if the backup does not list it as a voter.
+    /// Sends this controller's metadata summary ([`Mark`]) to all voters while no leader checks it.
+    /// A restored store can have a leader that this controller never learns of, for example if the
+    /// backup does not list it as a voter.
     pub(crate) async fn report_to_voters(&self, peers: &Peers) -> ! {
         let leadership = self.multiplexer.leadership();
         loop {
@@ -200,9 +203,9 @@ impl Monitor {
         }
     }
 
-    /// The mark of this controller's replica of the store, if it has other contents than the
-    /// leader's at the same position. Raft does not notice that: it compares only terms and
-    /// indexes, and voters that were restored from backups use those a second time.
+    /// Returns a summary of this controller's metadata if it differs from the leader's at the same
+    /// position. Raft does not notice that: it compares only terms and indexes, and voters that
+    /// were restored from backups reuse those.
     fn diverged(&self, leader: &Mark) -> Option<Mark> {
         let store = self.multiplexer.home().quorum.store();
         let epoch = store.leadership().borrow().epoch;

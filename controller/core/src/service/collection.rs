@@ -17,7 +17,7 @@ const COPIES_MAX: usize = 4096;
 pub(crate) struct Collection {
     round: Mutex<Option<Round>>,
     reports: Mutex<Reports>,
-    /// `janus.unclean.recovery.timeout.ms`
+    /// How long elections wait for brokers that are down (`janus.unclean.recovery.timeout.ms`).
     timeout: Duration,
 }
 
@@ -25,9 +25,9 @@ pub(crate) struct Collection {
 struct Reports {
     epoch: ControllerEpoch,
     latest: LogReports,
-    /// When the current process of each broker first reported.
+    /// When the current process of each broker first reported its logs.
     since: BTreeMap<BrokerId, Instant>,
-    /// The brokers whose missing report has been logged.
+    /// The brokers that a warning has already named for not reporting their logs.
     logged_missing: BTreeSet<BrokerId>,
 }
 

@@ -72,7 +72,8 @@ pub struct ControllerService {
     pub(crate) collection: Collection,
     pub(crate) access: AccessControl,
     pub(crate) settings: Vec<grpc::Setting>,
-    /// The end of the KRaft log that this controller was prepared from, if it started unused.
+    /// The end of the KRaft log that `janus adopt prepare` read for this controller. `None` if
+    /// there is none, or if the controller had served before this start.
     pub(crate) adopted: Option<metadata::adopted::LogEnd>,
 }
 
@@ -145,8 +146,9 @@ impl ControllerService {
         }
     }
 
-    /// The brokers as observers of the quorum (KIP-836). A raft log also has entries without metadata, so
-    /// a broker that has applied the `published` offset is at the `committed` one.
+    /// Describes the brokers as observers of the quorum (KIP-836). A broker that has applied the
+    /// `published` offset is reported at `committed`, because the raft entries in between hold no
+    /// metadata.
     fn observers(&self, published: Offset, committed: Offset) -> Vec<grpc::QuorumMember> {
         let now_ms = crate::term::unix_ms();
         let timestamp = |age_ms: u64| now_ms.saturating_sub_unsigned(age_ms);
@@ -294,7 +296,7 @@ impl grpc::controller_server::Controller for ControllerService {
         let QuorumState { mode, committed_offset, members, zookeeper_connect } =
             self.multiplexer.state();
         let described = self.publication.current().filter(|_| !seeks_active);
-        // Standbys, which send a report, have no use for the observers.
+        // Omit the observers if a standby asks (its request has a report): it does not use them.
         let observed = described.as_ref().filter(|_| request.report.is_none());
         let mut reply = DescribeQuorumReply {
             observers: observed
@@ -556,7 +558,8 @@ impl ControllerService {
         match self.decide(&self.urgent, vec![command]).await {
             Ok(RequestResult { offset, outcomes, .. }) => match outcomes.into_iter().next() {
                 Some(Ok(_)) => Some(Some(offset)),
-                // Another incarnation has registered meanwhile, which the response will report.
+                // Do not warn of a stale broker epoch: another incarnation has registered, which
+                // the heartbeat response will report.
                 Some(Err(ControlError::StaleBrokerEpoch { .. })) | None => Some(None),
                 Some(Err(error)) => {
                     warn!("Rejected {name}: {error}");

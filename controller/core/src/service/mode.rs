@@ -308,7 +308,7 @@ fn next_store(request: &ChangeModeRequest, image: &ClusterImage) -> Result<Store
             let voters = image.controllers.values().map(|it| voter(it.id, &it.endpoint));
             Ok(Store::Raft { group: Uuid::new_v4(), voters: voters.collect() })
         }
-        // A dry run is allowed before an ensemble exists.
+        // Require the ensemble's address, except in a dry run: the ensemble may not exist yet.
         "zookeeper" if request.zookeeper_connect.is_empty() && !request.plan => {
             Err(Status::invalid_argument("specify the ensemble with --zookeeper HOST:PORT,..."))
         }

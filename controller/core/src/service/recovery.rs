@@ -193,7 +193,8 @@ impl ControllerService {
         vec![elect(waiting, reports), elect(overdue, connected)]
     }
 
-    /// Names, once, each broker that keeps partitions without a leader beyond the timeout.
+    /// Warns once about each absent broker that keeps partitions leaderless beyond the unclean
+    /// recovery timeout.
     fn log_missing_brokers(
         &self,
         image: &ClusterImage,

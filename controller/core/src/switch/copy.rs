@@ -132,7 +132,7 @@ impl Copy {
         copy.mode.as_ref().is_some_and(|mode| now(mode) && mode.serves.is(&self.target.store))
     }
 
-    /// Whether `mode` is the commit record of this switch.
+    /// Whether `mode` is the record that commits this mode switch.
     fn is_successor(&self, copy: &ClusterImage, mode: &ModeRecord) -> bool {
         mode.generation == self.target.generation
             && takes_over(&self.target.store, copy.mode.as_deref(), mode)
@@ -390,14 +390,15 @@ impl Copy {
         if finished.fingerprint == source.fingerprint {
             return Ok(());
         }
-        // Znodes can be edited by hand and a raft log cannot. If the copy lacks only the source's
-        // last commit, any other difference comes from such an edit of the source.
+        // Keep a raft target that lacks only the source's last commit. Any other difference comes
+        // from a manual edit of the source's znodes, since a raft log cannot be edited.
         let is_complete = copy.copied.is_some_and(|copied| copied.offset + 1 == position.offset);
         if is_complete && matches!(self.target.store, Store::Raft { .. }) {
             warn!("Ignoring changes that another client made to the source store");
             return Ok(());
         }
-        // Until it is complete, the copy must not name itself as the serving store.
+        // Restore the mode record of a switch in progress, so that the target does not serve before
+        // it has all the metadata.
         source.apply(&Record::Mode(ModeRecord {
             generation: self.source.generation,
             serves: self.source.store.clone(),

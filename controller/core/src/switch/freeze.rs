@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use super::progress::{Prepared, State, Step};
 use crate::watch::Snapshot;
 
-/// The maximum length of a freeze. After it, the controller resumes changes and retries later.
+/// How long a mode switch may pause metadata changes. The controller then resumes them and retries
+/// later.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum backoff after a freeze times out. The backoff doubles up to this limit, so that an
 /// unavailable target delays few commands.
@@ -23,9 +24,9 @@ const LAG_COMMITS_MAX: u64 = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Freeze {
     began: Option<FreezeStart>,
-    /// The earliest start of the next freeze, after one has timed out.
+    /// The earliest time to pause metadata changes again, after a pause has timed out.
     not_before: Option<Instant>,
-    /// The most recent backoff after a freeze timed out.
+    /// The backoff that followed the last pause of metadata changes that timed out.
     backoff: Duration,
 }
 

@@ -41,7 +41,7 @@ pub trait Stores: Send + Sync + 'static {
     /// Opens a store that will serve in `generation`. An error gives the cause and the remedy.
     async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError>;
 
-    /// Names a new raft quorum whose only voter is this controller.
+    /// Returns the description of a new raft quorum whose only voter is this controller.
     fn alone(&self) -> Store;
 
     /// Checks that a cluster could switch to this store, without modifying it.

@@ -42,13 +42,14 @@ pub struct StoreMultiplexer(Arc<Inner>);
 
 struct Inner {
     me: ControllerId,
-    /// `None` if the process uses a single store for its whole lifetime.
+    /// Opens other stores. `None` if the process uses a single store for its whole lifetime.
     stores: Option<Arc<dyn Stores>>,
     state: watch::Sender<State>,
     leadership: watch::Sender<Leadership>,
     lease_holders: watch::Sender<Option<BTreeSet<BrokerId>>>,
     progress: Arc<Progress>,
-    /// The hint that a recovery last requested, to move to a new store or to abandon older ones.
+    /// The metadata location that a recovery last requested, to move to a new store or to abandon
+    /// older ones.
     requested_hint: watch::Sender<Option<Hint>>,
 }
 

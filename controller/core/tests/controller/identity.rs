@@ -21,7 +21,8 @@ async fn with_topic() -> (Ensemble, TestController, TestBroker) {
     (ensemble, controller, broker)
 }
 
-/// Calls DescribeQuorum as a broker with this id and mark, or as a tool if `from` is `None`.
+/// Calls DescribeQuorum as a broker with this id and metadata summary, or as a tool if `from` is
+/// `None`.
 async fn describe(controller: &TestController, from: Option<(i32, &Mark)>) -> DescribeQuorumReply {
     let request = DescribeQuorumRequest {
         cluster_id: CLUSTER.into(),
@@ -122,7 +123,7 @@ async fn a_standby_whose_replica_has_diverged_stops_the_active_controller() {
     let Position { epoch, offset } = current_mark(&ensemble).await.position;
     let other =
         [Record::Topic(Topic { name: "other".into(), id: Uuid::from_u128(77), partitions: 0 })];
-    // Also covers the offset of the standby's registration.
+    // Commit a few extra times, to also reach the offset of the standby's registration.
     for _ in 0..offset + 4 {
         replica.store.commit(epoch, &other).await.unwrap();
     }

@@ -461,7 +461,7 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     let mut late = world.start(102, &mut running).await;
     until(&mut late, |_, hint| hint.lost_before == 3).await;
     let epoch = lost.elect(102);
-    // A controller can only become active if it sees itself as the leader.
+    // Check that neither controller sees itself as the leader, so neither can become active.
     for (id, client) in [(101, &mut again), (102, &mut late)] {
         let multiplexer = world.multiplexers.lock().unwrap()[&id].clone();
         let seen = *multiplexer.leadership().wait_for(|now| now.epoch == epoch).await.unwrap();

@@ -13,7 +13,7 @@ fn endpoints(cluster: &Cluster) -> BTreeMap<i32, String> {
     IDS.map(|id| (id, cluster.endpoint(id))).into()
 }
 
-/// Waits until all controllers have stored the current addresses, and have the record.
+/// Waits until all controllers have stored the current addresses and applied the `orders` record.
 async fn settled(cluster: &Cluster) {
     for store in IDS.map(|id| cluster.store(id)) {
         let stored = || store.describe().members.into_iter().map(|it| (it.id, it.endpoint));

@@ -11,7 +11,7 @@ async fn only_the_dead_voter_of_three_can_be_removed() {
     let (leader, epoch) = cluster.leader().await;
     let (dead, follower) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    // Its last acknowledgement is still recent when the first removal is checked.
+    // Stop a voter just before the removals, so that its last acknowledgement is still recent.
     cluster.stop(dead).await;
     let store = cluster.store(leader);
     for id in [follower, leader] {

@@ -54,7 +54,8 @@ impl Options {
     }
 }
 
-/// What the controller asks all brokers before it plans.
+/// The controller's request for each broker's disk usage, made before it moves the replicas of a
+/// lost broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UsageRequest {
     pub lost: BrokerId,
@@ -65,18 +66,20 @@ pub struct UsageRequest {
 /// A broker's response to a [`UsageRequest`].
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
-    /// What new replicas may take, whichever log directory they get. `None` if it is full.
+    /// The space for new replicas, whichever log directory they get. `None` if the broker is full.
     pub spare_bytes: Option<u64>,
-    /// The sizes of the partitions that it shares with the lost broker, by topic id and index.
+    /// The sizes of the partitions that this broker shares with the lost one, by topic id and
+    /// index.
     pub sizes: BTreeMap<(Uuid, i32), u64>,
 }
 
-/// The state of healing during one controller epoch.
+/// Plans the reassignment of a lost broker's replicas (healing) during one controller epoch.
 #[derive(Debug, Default)]
 pub struct Healer {
     /// The image and the absent brokers at the last step.
     seen: (ClusterImage, Vec<BrokerId>),
-    /// When a server last started, stopped or vanished, or when a pause ended.
+    /// When the wait before moving replicas began. It restarts whenever a server starts, stops or
+    /// fails, and during maintenance.
     quiet_since: Duration,
     request: Option<UsageRequest>,
     usage: BTreeMap<BrokerId, Usage>,
@@ -88,7 +91,7 @@ impl Healer {
         &self.status
     }
 
-    /// The request to which this broker has yet to respond.
+    /// The disk usage request to which this broker has yet to respond.
     pub fn request_for(&self, broker: BrokerId) -> Option<UsageRequest> {
         self.request.filter(|_| !self.usage.contains_key(&broker))
     }
@@ -123,7 +126,7 @@ impl Healer {
         if self.request.is_none_or(|it| now - it.at > USAGE_AGE_MAX) {
             self.usage.clear();
             if self.request.replace(UsageRequest { lost, at: now }).is_some() {
-                // The previous obstacle holds until the brokers have responded.
+                // Keep the previous status until the brokers have reported their disk usage again.
                 return Vec::new();
             }
         }
@@ -140,7 +143,7 @@ impl Healer {
         }
     }
 
-    /// The broker whose replicas are to move now.
+    /// Returns the lost broker whose replicas must move now, or the reason to move none.
     fn due(
         &mut self,
         options: Options,
@@ -148,7 +151,8 @@ impl Healer {
         live: &BTreeSet<BrokerId>,
         now: Duration,
     ) -> Result<BrokerId, Status> {
-        // A fenced broker that sends heartbeats is starting, or has a full disk.
+        // Do not count a fenced broker that sends heartbeats as absent: it is starting, or has a
+        // full disk.
         let is_absent =
             |id: &BrokerId| !live.contains(id) && image.brokers.get(id).is_none_or(|it| it.fenced);
         let absent: Vec<BrokerId> = image.by_broker.keys().copied().filter(is_absent).collect();
@@ -186,7 +190,8 @@ impl Healer {
     }
 }
 
-/// A sign that more is going on than the loss of one broker.
+/// Returns a reason not to move the replicas of `lost` yet, such as a mode switch or another
+/// inactive broker.
 fn disturbance(image: &ClusterImage, lost: BrokerId) -> Option<Obstacle> {
     if image.mode.as_ref().is_some_and(|it| it.next.is_some()) {
         return Some(Obstacle::Switch);

@@ -7,7 +7,8 @@ use planner::Brokers;
 use super::{Obstacle, Usage};
 use crate::{BrokerId, ClusterImage, Command, Partition};
 
-/// The next moves start when these are complete, with new reports of disk usage.
+/// The maximum number of reassignments in one round. The next round starts when they are complete,
+/// with new reports of disk usage.
 const MOVES_MAX: usize = 1_000;
 
 struct Candidate {
@@ -16,7 +17,7 @@ struct Candidate {
     spare_bytes: Option<u64>,
 }
 
-/// Returns at least one reassignment, or the obstacle of the first partition.
+/// Plans at least one reassignment away from the `lost` broker, or returns why none can start.
 pub(super) fn plan(
     image: &ClusterImage,
     lost: BrokerId,
@@ -25,7 +26,8 @@ pub(super) fn plan(
     let (brokers, mut candidates) = (crate::control::placement::brokers(image), Vec::new());
     for &id in image.brokers.keys().filter(|id| image.is_active(**id)) {
         let spare_bytes = usage.get(&id).ok_or(Obstacle::NoUsage(id))?.spare_bytes;
-        // It is not known how much space another reassignment will still take.
+        // Wait for other reassignments to this broker, because the space they still need is
+        // unknown.
         if let Some(other) = image.partitions_on(id).find(|it| {
             it.adding_replicas.contains(&id) && !it.isr.contains(&id) && it.leader.is_some()
         }) {
@@ -37,7 +39,7 @@ pub(super) fn plan(
         }
     }
     let mut partitions: Vec<_> = image.partitions_on(lost).collect();
-    // Those closest to an outage get the space first.
+    // Move the partitions with the smallest ISR first, in case disk space runs out.
     partitions.sort_by_key(|it| it.isr.len());
     let mut first_obstacle = None;
     let commands = partitions.into_iter().filter_map(|partition| {
@@ -69,7 +71,8 @@ fn size_of(
         .ok_or(Obstacle::NoUsage(leader))
 }
 
-/// Returns the new replicas of a partition, and charges it to the chosen candidate.
+/// Returns a partition's replicas with the lost broker replaced, and deducts its size from the
+/// replacement's free space.
 fn replace(
     brokers: &Brokers,
     partition: &Partition,

@@ -1,4 +1,4 @@
-//! What healing does, or why it waits.
+//! The status of healing (moving replicas off a lost broker): what it does, or why it waits.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;

@@ -121,7 +121,7 @@ fn acls_value(image: &ClusterImage, pattern: &ResourcePattern) -> Option<Vec<u8>
     (!acls.is_empty()).then(|| json::render(&AclsJson { version: 1, acls }))
 }
 
-/// Fails instead of skipping an invalid entry, because the entry might be a deny rule.
+/// Parses an ACL znode. An invalid entry is an error, because skipping it might drop a deny rule.
 pub(super) fn parse_acls(
     path: &str,
     data: &[u8],
@@ -178,7 +178,7 @@ pub(super) fn parse_entity(
     data: &[u8],
     entity: QuotaEntity,
 ) -> Result<Vec<Record>, ReadError> {
-    // The parser's own message may quote a credential.
+    // Replace the parser's error message, which may quote a credential.
     let config = json::parse_config(path, data)
         .map_err(|_| ReadError::malformed(path, "invalid configuration JSON"))?;
     let (mut records, mut values) = (Vec::new(), BTreeMap::new());

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::json::{FORMAT_VERSION, ReadError, parse, render};
 
-// `/brokers/ids/<id>`
+// The format of the znode `/brokers/ids/<id>`.
 
 #[derive(Serialize)]
 struct BrokerIdJson<'a> {
@@ -55,7 +55,7 @@ pub(crate) fn is_janus_broker(data: &[u8]) -> bool {
     data.starts_with(br#"{"version":5,"host":"#)
 }
 
-// `/janus/candidates/<id>`
+// The format of the znode `/janus/candidates/<id>`.
 
 #[derive(Serialize, Deserialize)]
 struct CandidateJson {
@@ -71,9 +71,9 @@ pub(crate) fn parse_candidate(path: &str, data: &[u8]) -> Result<String, ReadErr
     parse::<CandidateJson>(path, data).map(|it| it.endpoint)
 }
 
-// `/janus/offset`
+// The format of the znode `/janus/offset`.
 
-/// The offset and the token of the last commit.
+/// The contents of `/janus/offset`: the metadata offset and token of the controller's last commit.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OffsetJson {
     /// The finalized `janus.version`, which keeps an older standby that is still running from
@@ -96,7 +96,7 @@ pub(crate) fn parse_offset(path: &str, data: &[u8]) -> Result<OffsetJson, ReadEr
     parse(path, data)
 }
 
-// `/janus`
+// The format of the znode `/janus`.
 
 #[derive(Serialize, Deserialize)]
 struct FormatJson {
@@ -112,7 +112,7 @@ pub(crate) fn check_format(path: &str, data: &[u8]) -> Result<u32, ReadError> {
     parse::<FormatJson>(path, data).map(|it| it.version)
 }
 
-// `/controller`
+// The format of the znode `/controller`.
 
 #[derive(Serialize, Deserialize)]
 struct LockJson {
@@ -188,7 +188,7 @@ pub(crate) fn parse_lock(path: &str, data: &[u8]) -> Result<Lock, ReadError> {
     })
 }
 
-// `/controller_epoch`
+// The format of the znode `/controller_epoch`.
 
 pub(crate) fn parse_controller_epoch(path: &str, data: &[u8]) -> Result<u64, ReadError> {
     let text = String::from_utf8_lossy(data);

@@ -100,7 +100,7 @@ fn parse_uuid(path: &str, text: &str) -> Result<Uuid, ReadError> {
     })
 }
 
-// `/cluster/id`
+// The format of the znode `/cluster/id`.
 
 #[derive(Serialize, Deserialize)]
 struct ClusterJson {
@@ -117,7 +117,7 @@ pub(crate) fn parse_cluster_id(path: &str, data: &[u8]) -> Result<String, ReadEr
     parse::<ClusterJson>(path, data).map(|it| it.id)
 }
 
-// `/latest_producer_id_block`
+// The format of the znode `/latest_producer_id_block`.
 
 #[derive(Serialize, Deserialize)]
 struct ProducerIdsJson {
@@ -158,12 +158,12 @@ pub(crate) fn parse_producer_ids(path: &str, data: &[u8]) -> Result<ProducerIds,
     Ok(ProducerIds { next: end.wrapping_add(1), broker: json.broker, broker_epoch })
 }
 
-// `/feature`
+// The format of the znode `/feature`.
 
 #[derive(Serialize, Deserialize)]
 struct FeaturesJson {
     version: u32,
-    /// 1 means enabled.
+    /// The status of Kafka's feature versioning; 1 means enabled.
     status: u32,
     features: BTreeMap<String, FeatureJson>,
 }
@@ -187,7 +187,7 @@ pub(crate) fn parse_features(
     Ok(json.features.into_iter().map(|(name, it)| (name, it.max_version_level)))
 }
 
-// `/config/<type>/<entity>`
+// The format of the znode `/config/<type>/<entity>`.
 
 #[derive(Serialize, Deserialize)]
 struct ConfigJson {
@@ -207,7 +207,7 @@ pub(crate) fn parse_config(path: &str, data: &[u8]) -> Result<BTreeMap<String, S
     parse::<ConfigJson>(path, data).map(|it| it.config)
 }
 
-// `/brokers/topics/<topic>`
+// The format of the znode `/brokers/topics/<topic>`.
 
 #[derive(Serialize, Deserialize)]
 struct TopicJson {
@@ -301,12 +301,12 @@ pub(crate) fn parse_topic(path: &str, data: &[u8]) -> Result<TopicValue, ReadErr
     Ok(TopicValue { topic, assignments: assignments.collect() })
 }
 
-// `/brokers/topics/<topic>/partitions/<partition>/state`
+// The format of the znode `/brokers/topics/<topic>/partitions/<partition>/state`.
 
 #[derive(Serialize, Deserialize)]
 struct StateJson {
     version: u32,
-    /// -1 if there is no leader.
+    /// The leader's broker id, or -1 if there is no leader.
     leader: BrokerId,
     leader_epoch: i32,
     controller_epoch: u64,
@@ -397,7 +397,7 @@ pub(crate) fn parse_state(
     })
 }
 
-// `/janus/mode`
+// The format of the znode `/janus/mode`.
 
 #[derive(Serialize, Deserialize)]
 struct ModeJson {
@@ -455,7 +455,7 @@ pub(crate) fn parse_mode(path: &str, data: &[u8]) -> Result<ModeRecord, ReadErro
     })
 }
 
-// `/janus/copied`
+// The format of the znode `/janus/copied`.
 
 #[derive(Serialize, Deserialize)]
 struct CopiedJson {
@@ -475,7 +475,7 @@ pub(crate) fn parse_copied(path: &str, data: &[u8]) -> Result<Position, ReadErro
     Ok(Position { epoch: ControllerEpoch { generation, term }, offset })
 }
 
-// `/janus/last_broker_epoch`
+// The format of the znode `/janus/last_broker_epoch`.
 
 #[derive(Serialize, Deserialize)]
 struct LastBrokerEpochJson {
@@ -491,7 +491,7 @@ pub(crate) fn parse_last_broker_epoch(path: &str, data: &[u8]) -> Result<i64, Re
     parse::<LastBrokerEpochJson>(path, data).map(|it| it.epoch)
 }
 
-// `/janus/brokers/<id>`
+// The format of the znode `/janus/brokers/<id>`.
 
 #[derive(Serialize, Deserialize)]
 struct BrokerJson {
@@ -553,7 +553,7 @@ pub(crate) fn parse_broker(path: &str, data: &[u8], id: BrokerId) -> Result<Brok
     })
 }
 
-// `/janus/controllers/<id>`
+// The format of the znode `/janus/controllers/<id>`.
 
 #[derive(Serialize, Deserialize)]
 struct ControllerJson {

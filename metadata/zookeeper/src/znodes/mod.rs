@@ -31,7 +31,7 @@ pub(crate) const FEATURE: &str = "/feature";
 /// Holds the finalized `janus.version` as its format version, which keeps older controllers from
 /// starting.
 pub(crate) const JANUS: &str = "/janus";
-/// The offset of the last commit. Every commit updates it.
+/// The znode with the metadata offset of the controller's last commit. Every commit updates it.
 pub(crate) const OFFSET: &str = "/janus/offset";
 pub(crate) const MODE: &str = "/janus/mode";
 pub(crate) const LAST_BROKER_EPOCH: &str = "/janus/last_broker_epoch";

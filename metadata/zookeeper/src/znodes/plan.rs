@@ -22,8 +22,8 @@ const PACKET_BYTES_MAX: usize = 0xf_ffff;
 const OVERHEAD_BYTES: usize = 1024;
 /// Maximum size of the changes of one transaction.
 pub(crate) const CHANGES_BYTES_MAX: usize = PACKET_BYTES_MAX - OVERHEAD_BYTES;
-/// The lease is renewed between transactions, and a packet full of deletions can take a busy server
-/// longer than the lease lasts.
+/// The maximum number of changes in one cleanup transaction. The lease is renewed between
+/// transactions, and a packet full of deletions can take a busy server longer than the lease lasts.
 const CHUNK_CHANGES_MAX: usize = 1_000;
 
 /// An operation on one znode.
@@ -229,7 +229,7 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     if let Some(ids) = &after.producer_ids
         && before.producer_ids != after.producer_ids
     {
-        // This znode always exists, as in Kafka.
+        // Always update this znode instead of creating it: it exists from the start, as in Kafka.
         changes.push(put(true, &Znode::ProducerIds, json::producer_ids(ids)));
     }
     if let Some(mode) = &after.mode
@@ -269,7 +269,7 @@ fn deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Ve
     }
 }
 
-/// As in Kafka, every topic has a config znode, even if its config is empty.
+/// Adds the changes to config znodes. As in Kafka, every topic has one, even if it is empty.
 fn configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
     let mut touched = BTreeSet::new();
     for item in before.configs.diff(&after.configs) {

@@ -26,7 +26,7 @@ mod records;
 mod access_records;
 
 const WIDE: Limits<'static> = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX };
-/// Small enough to split batches, and large enough for any single topic or config.
+/// A transaction size limit that splits batches, but fits any single topic or config.
 const NARROW: Limits<'static> = Limits { chroot: "/chroot", bytes_max: 3000 };
 const TERM: u64 = 4;
 

@@ -17,8 +17,8 @@ use zookeeper_client::Client;
 
 use crate::server::{Server, WAIT_TIMEOUT};
 
-/// Shorter than the session timeout, so that a session expiry cannot mask a mutant (a deliberately
-/// injected bug).
+/// The wait timeout while a mutant (a deliberately injected bug) is enabled. It is shorter than the
+/// session timeout, so that a session expiry cannot mask the bug.
 const TIMEOUT_WITH_MUTANTS: Duration = Duration::from_secs(5);
 
 /// The cluster id that the contract test uses.

@@ -7,7 +7,7 @@ use crate::controllers::{Controller, config, connect, eventually, record};
 use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
-/// Short enough to wait for, but long enough not to expire on a slow machine.
+/// A session timeout that is short enough to wait for, but does not expire on a slow machine.
 const SHORT_SESSION_MS: u32 = 5000;
 
 /// Starts two controllers, and waits until the first leads and the second has seen that.

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Longer than any operation in these tests takes, even on a slow machine.
+/// The timeout of every wait, longer than any operation takes even on a slow machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 const JAR: &str = "/usr/share/java/zookeeper.jar";

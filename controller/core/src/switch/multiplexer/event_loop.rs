@@ -33,8 +33,8 @@ use crate::watch::Publication;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// How often the peers are asked which store holds the metadata, while no controller is active.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// How often they are asked otherwise. Even the leader of a store asks: an ensemble that the cluster
-/// no longer uses elects whichever controller returns to it.
+/// How often the peers are asked which store holds the metadata, while a controller is active. Even
+/// a leader asks: an ensemble that the cluster has left elects whichever controller returns to it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 enum Event {
@@ -42,7 +42,7 @@ enum Event {
     TargetChanged,
     /// A metadata recovery has chosen other stores.
     MoveRequested,
-    /// The peers were asked. Contains a newer hint if one of them had it.
+    /// The peers were asked which store holds the metadata. Contains a newer location, if any.
     PeersAnswered(Option<Hint>),
     StepEnded(Result<Completed, StoreError>),
     RetryDue,
@@ -121,17 +121,18 @@ pub(super) struct EventLoop<'a> {
     target: Option<Watched>,
     copying: Copying,
     requested_hint: watch::Receiver<Option<Hint>>,
-    /// The last newer hint of a peer. It is kept in case writing it to disk fails.
+    /// The last newer metadata location that a peer reported, kept in case persisting it fails.
     peer_hint: Option<Hint>,
-    /// The hint on disk, or `None` after a failed write.
+    /// The metadata location that is saved on disk, or `None` after a failed write.
     persisted: Option<Hint>,
-    /// The hint that the current sequence of steps leads to.
+    /// The stores that will be open when the current sequence of steps is complete.
     goal: Option<Hint>,
-    /// Whether an event since the choice of `goal` may call for another one.
+    /// Whether an event has occurred that requires choosing `goal` again.
     is_goal_outdated: bool,
     running: Option<Running<'a>>,
     retry_at: Option<Instant>,
-    /// Outlives each event. Otherwise frequent events in an obsolete store would keep restarting it.
+    /// The pending query of the peers for the metadata's location. It is kept across events, or
+    /// frequent events in an obsolete store would keep restarting it.
     search: BoxFuture<'a, Option<Hint>>,
 }
 
@@ -159,7 +160,7 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Returns if the serving store stops unexpectedly.
+    /// Runs the event loop. Returns only if the serving store stops unexpectedly.
     pub(super) async fn run(mut self) {
         self.schedule_search(Duration::ZERO);
         loop {
@@ -179,7 +180,8 @@ impl<'a> EventLoop<'a> {
                 Event::PeersAnswered(Some(hint)) => {
                     (self.peer_hint, self.is_goal_outdated, self.retry_at) =
                         (Some(hint), true, None);
-                    // A hint that cannot be applied would be found again immediately.
+                    // Back off before asking again, to avoid a busy loop if the reported store
+                    // cannot be used.
                     self.schedule_search(RETRY_BACKOFF);
                 }
                 Event::PeersAnswered(None) => {
@@ -224,7 +226,8 @@ impl<'a> EventLoop<'a> {
     fn publish(&self) {
         let shared = self.shared;
         let mut leadership = *self.home.leadership.borrow();
-        // A store that a recovery abandoned may come back, and its leader does not know that.
+        // Publish no leader for a store that a recovery abandoned: it may come back with a leader
+        // that is unaware of the recovery.
         let is_abandoned = self.home.opened.generation < shared.state.borrow().hint.lost_before;
         leadership.leader.take_if(|_| is_abandoned || self.home.has_stopped);
         // Publish the brokers first, because a newly elected controller acts on them.
@@ -238,7 +241,8 @@ impl<'a> EventLoop<'a> {
 
     /// Starts the next step, if one is due.
     fn advance(&mut self) {
-        // An unreachable target must not delay an abort or a recovery.
+        // Cancel an outdated read-only step, so that an unreachable target store does not delay an
+        // abort or a recovery.
         self.running.take_if(|it| it.is_read_only && self.is_goal_outdated);
         if self.running.is_some() || self.retry_at.is_some() {
             return;
@@ -380,7 +384,8 @@ impl<'a> EventLoop<'a> {
         });
     }
 
-    /// Asks the peers after `backoff` and, except at startup, the regular interval.
+    /// Schedules the next query of the peers for the metadata's location: after `backoff` plus,
+    /// except at startup, the regular interval.
     fn schedule_search(&mut self, backoff: Duration) {
         let Self { shared, peers, publication, .. } = *self;
         let Some(stores) = &shared.stores else { return };

@@ -9,8 +9,8 @@ use tokio::task::JoinSet;
 use crate::peers::Peers;
 use crate::switch::copy::fetch_hint;
 
-/// Returns the first answer with a newer generation than `known`, or with a newly lost store. Asks
-/// the `configured` endpoints and the voters of the known stores.
+/// Asks the `configured` endpoints and the voters of the known stores where the metadata is.
+/// Returns the first response with a newer generation than `known`, or with a newly lost store.
 pub(super) async fn find_newer_hint(
     me: ControllerId,
     peers: &Peers,

@@ -1,17 +1,18 @@
-//! Orders the I/O that leads from the stores that are open to those that a hint names.
+//! Chooses the next I/O step when a controller must change which metadata stores it has open.
 
 use metadata::Store;
 use metadata::switch::Hint;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The open target now holds the metadata. This precedes `Persist`, so that a slow or full disk
-    /// does not prolong the pause in metadata changes.
+    /// Makes the open target of a mode switch the serving store. This precedes `Persist`, so that a
+    /// slow or full disk does not prolong the pause in metadata changes.
     PromoteTarget,
-    /// Writes the hint to disk before its stores are opened, so that they are found after a crash.
+    /// Saves the metadata's location to disk before its stores are opened, so that they are found
+    /// after a crash.
     Persist,
     CloseTarget,
-    /// The metadata is in a store that this controller does not have open.
+    /// Closes the serving store, and opens the one that now holds the metadata.
     ReplaceHome,
     /// Checks the target of a switch, and then opens it.
     PrepareTarget(Store),
@@ -20,14 +21,14 @@ pub(super) enum Step {
 /// What a controller has on disk, and the stores that it has open, with their generations.
 #[derive(Clone, Copy)]
 pub(super) struct Current<'a> {
-    /// `None` after a failed write.
+    /// The metadata location that is saved on disk, or `None` after a failed write.
     pub(super) persisted: Option<&'a Hint>,
     pub(super) home: (&'a Store, u32),
     pub(super) target: Option<(&'a Store, u32)>,
 }
 
 impl Current<'_> {
-    /// `None` if the disk and the open stores agree with `wanted`.
+    /// Returns the next step towards `wanted`, or `None` if the disk and the open stores match it.
     pub(super) fn next_step(self, wanted: &Hint) -> Option<Step> {
         let home = (&wanted.home, wanted.generation);
         let target = wanted.target.as_ref().map(|it| (it, wanted.generation + 1));

@@ -55,12 +55,13 @@ impl GatedStore {
         Arc::new(Self { inner: MemoryStore::new(generation), gate, loading, waiting })
     }
 
-    /// Commits wait until the permit is dropped.
+    /// Blocks commits until the returned permit is dropped.
     pub async fn hold(&self) -> tokio::sync::SemaphorePermit<'_> {
         self.gate.acquire().await.unwrap()
     }
 
-    /// Loads wait until the permit is dropped, so an elected controller cannot become active.
+    /// Blocks loads until the returned permit is dropped, so that an elected controller cannot
+    /// become active.
     pub async fn hold_loads(&self) -> tokio::sync::SemaphorePermit<'_> {
         self.loading.acquire().await.unwrap()
     }
