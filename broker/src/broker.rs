@@ -30,19 +30,20 @@ pub struct Options {
     pub cluster_id: Arc<str>,
     /// Checks that a connection on the inter-broker listener comes from a broker.
     pub guard: Guard,
-    /// `connections.max.idle.ms`; below 0, an idle connection is never closed.
+    /// How long a connection may be idle (`connections.max.idle.ms`). A negative setting means
+    /// forever.
     pub connections_max_idle: Duration,
-    /// `socket.request.max.bytes`
+    /// The maximum size of a request (`socket.request.max.bytes`).
     pub request_bytes_max: usize,
-    /// `janus.request.max.elements`
+    /// The limit on array elements in a request (`janus.request.max.elements`).
     pub request_elements_max: usize,
-    /// `fetch.max.bytes`
+    /// The maximum size of a Fetch response (`fetch.max.bytes`).
     pub fetch_bytes_max: usize,
-    /// `auto.create.topics.enable`
+    /// Whether Metadata requests may create topics (`auto.create.topics.enable`).
     pub auto_create_topics: bool,
     /// Whether `replica.selector.class` lets consumers fetch from followers.
     pub follower_fetching: bool,
-    /// `None` if ACLs are disabled.
+    /// The ACL authorizer, or `None` if ACLs are disabled.
     pub authorizer: Option<Authorizer>,
 }
 

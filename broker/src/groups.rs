@@ -168,7 +168,7 @@ impl Groups {
     }
 }
 
-/// The settings of all shards.
+/// Builds the group coordinator's configuration from the broker's settings.
 fn config_of(settings: &Settings) -> Config {
     Config {
         group_min_session_timeout_ms: settings.get(setting!("group.min.session.timeout.ms")),

@@ -18,7 +18,7 @@ pub const RESPONSE_BYTES_UNDER_PRESSURE: usize = 1 << 20;
 /// the other half.
 pub const LARGE_REQUEST_BYTES: usize = 2 << 20;
 
-/// A request with at most this many elements is served even under memory pressure.
+/// A request with at most this many array elements is served even under memory pressure.
 pub const ORDINARY_REQUEST_ELEMENTS: usize = 10_000;
 
 /// The limit on partitions in the fetch sessions of all clients.

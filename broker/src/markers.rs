@@ -50,7 +50,8 @@ pub async fn write_markers(
             hosted.and_then(|it| it.append_marker(None, &marker, Some((&completion, slot)), now_ms))
         {
             codes[slot] = error.code();
-            // Tell the coordinator that the partition may come back.
+            // If the partition can be restored from a set-aside log, return REPLICA_NOT_AVAILABLE,
+            // so that the coordinator does not treat it as deleted.
             if codes[slot] == ErrorCode::UnknownTopicOrPartition
                 && requester == Requester::Coordinator
                 && replicas.logs().strays().can_restore(topic, index)
@@ -151,7 +152,7 @@ fn targets(request: &WriteTxnMarkersRequest) -> impl Iterator<Item = (Marker, &s
     })
 }
 
-/// Calls `next_code` for each partition of the request, in order.
+/// Builds the WriteTxnMarkers response, calling `next_code` for each partition in request order.
 pub fn response(
     request: &WriteTxnMarkersRequest,
     mut next_code: impl FnMut() -> ErrorCode,

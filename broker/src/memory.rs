@@ -27,7 +27,7 @@ pub struct Memory {
     ordinary: Pool,
     large: Pool,
     unsent: Arc<AtomicUsize>,
-    /// `janus.queued.max.response.bytes`
+    /// The soft limit on all unsent responses (`janus.queued.max.response.bytes`).
     response_bytes_max: usize,
 }
 
@@ -39,8 +39,8 @@ struct Pool {
 }
 
 impl Memory {
-    /// `request_bytes_max` is `queued.max.request.bytes`, or `None` for no limit. Half of it is for
-    /// large requests.
+    /// Creates the memory pools. `request_bytes_max` is `queued.max.request.bytes`, or `None` for
+    /// no limit. Half of it is for large requests.
     pub fn new(request_bytes_max: Option<usize>, response_bytes_max: usize) -> Self {
         let half = request_bytes_max.map_or(Semaphore::MAX_PERMITS, |bytes| bytes / 2);
         Self {
@@ -68,8 +68,8 @@ impl Memory {
         self.unsent.fetch_sub(bytes, Relaxed);
     }
 
-    /// Counts a response that is yet to be built. It is admitted if it fits, or if at most half
-    /// of the memory is in use.
+    /// Reserves memory for a response that is yet to be built. Succeeds if it fits, or if at most
+    /// half of the response memory is in use.
     pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
         let used = self.unsent.fetch_add(bytes, Relaxed);
         let charge = Charge { unsent: self.unsent.clone(), bytes };
@@ -126,7 +126,7 @@ pub enum Reservation {
     #[default]
     Nothing,
     Waiting(Pin<Box<dyn Future<Output = OwnedSemaphorePermit> + Send>>),
-    /// `None` if the request is small enough to need no reservation.
+    /// The request may be read. Holds `None` if it is small enough to need no reservation.
     Granted(Option<OwnedSemaphorePermit>),
 }
 

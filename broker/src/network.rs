@@ -47,9 +47,9 @@ pub struct ListenerConfig {
 /// Connection limits. `None` means unlimited.
 #[derive(Clone, Copy, Default)]
 pub struct Limits {
-    /// `max.connections`
+    /// The limit on open connections (`max.connections`).
     pub connections: Option<usize>,
-    /// `max.connection.creation.rate`
+    /// The limit on new connections per second (`max.connection.creation.rate`).
     pub rate: Option<usize>,
 }
 
@@ -140,7 +140,7 @@ impl Network {
         Ok(())
     }
 
-    /// Applies these values to new connections. Blocks.
+    /// Applies the dynamic network settings to new connections. Blocks the calling thread.
     pub fn apply(&self, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
         let (settings, next) = self.prepare(dynamic)?;
         for ConfigError { reason, suggestion, .. } in self.ineffective_keys(dynamic) {

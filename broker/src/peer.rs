@@ -35,7 +35,7 @@ const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The resource type of a broker in DescribeConfigs.
 const BROKER_RESOURCE: i8 = 4;
-/// Larger than any fetch response that a broker requests.
+/// The size limit for a response from another broker. It exceeds any fetch that a broker requests.
 const FRAME_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Clone, Debug)]

@@ -31,7 +31,7 @@ impl Resources {
         Self { cores, memory_bytes: procinfo::memory_limit_bytes() }
     }
 
-    /// Changes only defaults, so explicit values are obeyed.
+    /// Scales the default thread counts and memory limits to these resources. Explicit values stay.
     pub fn adapt_defaults(self, settings: &mut Settings) {
         settings.set_default(setting!("num.network.threads"), self.cores);
         settings.set_default(setting!("num.io.threads"), (2 * self.cores).max(8));

@@ -15,7 +15,7 @@ pub struct Throttle(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The end of the longest violation, or 0 if the connection was never muted.
+    /// When the longest throttle time ends, or 0 if the connection was never muted.
     until_ms: AtomicI64,
     violations: Mutex<BTreeMap<QuotaKey, Violation>>,
 }
@@ -23,7 +23,8 @@ struct Shared {
 #[derive(Debug)]
 struct Violation {
     client_id: String,
-    /// The quota from which `until_ms` was computed. The controller does not report it.
+    /// The quota from which `until_ms` was computed. `None` if the controller imposed the throttle,
+    /// because it does not report its quota.
     rate: Option<f64>,
     until_ms: i64,
 }
@@ -42,7 +43,8 @@ impl Throttle {
         }
     }
 
-    /// Applies the current quotas, by key and client id. A lower one does not extend the time.
+    /// Shortens the throttle time if a quota was raised or removed. A lower quota does not extend
+    /// it.
     pub fn review(&self, quota: impl Fn(QuotaKey, &str) -> Option<f64>) {
         let (now_ms, mut violations) = (monotonic_ms(), self.violations());
         for (key, violation) in violations.iter_mut().filter(|(_, it)| it.until_ms > now_ms) {

@@ -29,7 +29,7 @@ const SUBTRACT: i8 = 3;
 struct Change {
     kind: i8,
     name: Str,
-    /// (key, operation, value)
+    /// The requested config changes, as (key, operation, value).
     operations: Vec<(Str, i8, Option<Str>)>,
 }
 
@@ -104,7 +104,7 @@ async fn alter(
         .filter(|it| !seen.insert(it.clone()))
         .collect();
     let me = context.broker.options.id;
-    // `None` if this broker has applied the change itself.
+    // The controller command for each change, or `None` if this broker has applied it itself.
     let mut commands: Vec<Result<Option<AlterConfigs>, ApiError>> = changes
         .iter()
         .map(|change| match duplicates.contains(&(change.kind, change.name.clone())) {
@@ -184,7 +184,7 @@ fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<Alter
         ResourceType::Group if change.name.is_empty() => {
             return Err(ApiError::invalid_request("Default group resources are not allowed."));
         }
-        // A broker that is down cannot receive the request that cordons it.
+        // Accept a request to cordon another broker, which may be down and unable to receive it.
         ResourceType::Broker if !options.replace && is_cordon(change) => {
             resource(change.kind, &change.name, change.name.parse().unwrap_or(me))?
         }

@@ -13,19 +13,20 @@ use crate::broker::Broker;
 use crate::limits::ORDINARY_REQUEST_ELEMENTS;
 use crate::memory::Charge;
 
-/// A reassignment names a topic, a partition and its replicas.
+/// The array elements that a request may have per partition. The worst case is a reassignment,
+/// which names a topic, a partition and its replicas.
 const ELEMENTS_PER_PARTITION: usize = 5;
-/// The estimated memory for an element, its state in the handler, and its response.
+/// The estimated memory for one array element of a request, its handler state and its response.
 const BYTES_PER_ELEMENT: usize = 1 << 10;
-/// The elements that a long poll may have in addition to those of its partitions.
+/// How many array elements a long-polling fetch may have besides those for its partitions.
 const WAITING_ELEMENTS: usize = 256;
-/// How many repeated resources of one request are described again.
+/// How many duplicate resources in one request get their own entry in the response.
 const REPETITIONS_MAX: usize = 16;
 
-/// The limits on the elements of one request.
+/// The limits on the number of array elements in one request.
 pub(super) struct Budget {
     pub(super) elements_max: usize,
-    /// A request with more elements is charged to the memory for responses while it runs.
+    /// A request with more array elements than this counts against the response memory limit.
     elements_free: usize,
 }
 
@@ -52,7 +53,7 @@ impl Budget {
         }
     }
 
-    /// Decodes a request, and charges for its response before that is built.
+    /// Decodes a request. If it has many array elements, reserves memory for its response up front.
     pub(super) fn decode<R: Message>(
         &self,
         context: &Context,
@@ -71,8 +72,8 @@ impl Budget {
     }
 }
 
-/// Whether a fetch of this many partitions may wait. It keeps its elements meanwhile, and only
-/// partitions are authorized.
+/// Whether a fetch of this many partitions may long-poll. One with too many other array elements
+/// may not: they stay in memory while it waits, and only partitions are authorized.
 pub(super) fn may_wait(context: &Context, partitions: usize) -> bool {
     let existing = || partitions.min(context.broker.image().partitions.len());
     context.request_elements <= WAITING_ELEMENTS
@@ -80,7 +81,7 @@ pub(super) fn may_wait(context: &Context, partitions: usize) -> bool {
         || context.request_elements <= WAITING_ELEMENTS + existing() * ELEMENTS_PER_PARTITION
 }
 
-/// Drops all but a few repetitions, each of which would add a whole description to the response.
+/// Drops all but a few duplicate items, because each adds a whole description to the response.
 pub(super) fn limit_repetitions<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
     let mut admit = repetition_filter();
     items.retain(|item| admit(key(item)));

@@ -28,7 +28,7 @@ pub struct Caller {
     /// The listener that accepted the connection. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
     pub address: SocketAddr,
-    /// Whether Fetch responses to consumers may refer to files: see `janus.fetch.zero.copy.enable`.
+    /// Whether Fetch responses to consumers may use zero-copy (`janus.fetch.zero.copy.enable`).
     pub accepts_files: bool,
     /// Notified when the calling broker sends another request, which ends its waiting fetch.
     pub next_request: Notify,
@@ -39,7 +39,8 @@ pub struct Caller {
     broker: OnceLock<BrokerId>,
     /// When the SASL session expires, on the monotonic clock.
     session_end_ms: AtomicI64,
-    /// Only the connection's task takes this lock.
+    /// The rejected Produce batches that the client will resend. Only the connection's task locks
+    /// it.
     rejected_batches: Mutex<RejectedBatches>,
 }
 
@@ -99,7 +100,7 @@ impl Caller {
         self.session_end_ms.store(end_ms, Ordering::Relaxed);
     }
 
-    /// `None` if the session does not expire.
+    /// The time until the SASL session expires, or `None` if it never does.
     pub fn session_time_left(&self) -> Option<Duration> {
         let end_ms = self.session_end_ms.load(Ordering::Relaxed);
         (end_ms != NEVER)

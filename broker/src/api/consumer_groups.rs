@@ -59,7 +59,7 @@ pub(super) async fn describe(
 ) -> ConsumerGroupDescribeResponse {
     let coordinator = &context.broker.groups;
     if let Err(disabled) = coordinator.check_consumer_protocol() {
-        // On this error, admin clients fall back to DescribeGroups.
+        // Return UNSUPPORTED_VERSION, so that admin clients fall back to DescribeGroups.
         let message = Str::from(disabled.to_string());
         let groups = request.group_ids.into_iter().map(|group_id| DescribedGroup {
             group_id,

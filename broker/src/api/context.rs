@@ -25,7 +25,7 @@ pub(super) struct Context {
     pub(super) version: i16,
     pub(super) client_id: Str,
     pub(super) request_bytes: usize,
-    /// Known once the body is decoded.
+    /// The number of array elements in the request. Set once the body is decoded.
     pub(super) request_elements: usize,
 }
 
@@ -88,7 +88,7 @@ impl Context {
         }
     }
 
-    /// `None` if no ACLs apply to the caller.
+    /// The authorizer for this request, or `None` if no ACLs apply to the caller.
     pub(super) fn authorizer(&self) -> Option<&Authorizer> {
         self.broker.options.authorizer.as_ref().filter(|_| self.caller.broker().is_none())
     }

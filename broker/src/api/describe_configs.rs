@@ -35,7 +35,7 @@ struct Entry {
     value: Option<String>,
     source: i8,
     read_only: bool,
-    /// In order of precedence, highest first.
+    /// The key's value from each config source, highest precedence first.
     synonyms: Vec<Synonym>,
 }
 
@@ -242,7 +242,7 @@ impl Entry {
     }
 }
 
-/// Kafka shows the parsed value, not the text that was set.
+/// Normalizes a config value, because Kafka shows the parsed value, not the text that was set.
 fn canonical(key: Option<&Key>, value: String) -> String {
     match key.map(|it| it.kind) {
         Some(Type::Boolean) => value.to_lowercase(),

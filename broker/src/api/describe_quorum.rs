@@ -48,7 +48,8 @@ pub(super) async fn describe_quorum(
 fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumResponse {
     let (voters, observers): (Vec<_>, Vec<_>) =
         reply.members.iter().chain(&reply.observers).partition(|it| it.voter);
-    // Tools compute every lag from the leader's log end. Voters without a log directory share one store.
+    // Voters without a log directory share one metadata store, so report its committed offset as
+    // their log end offset. Tools compute every lag from the leader's log end offset.
     let state = |member: &grpc::QuorumMember| match member.voter && member.directory_id.is_empty() {
         true => ReplicaState {
             log_end_offset: offset(reply.committed_offset),
@@ -76,7 +77,8 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
         partitions: vec![partition],
     };
     DescribeQuorumResponse {
-        // Kafka's tools ignore a message without an error code.
+        // Report the self-healing status here. Kafka's tools ignore a message without an error
+        // code.
         error_message: Some(Str::from(if version >= NODES_FROM { &*reply.healing } else { "" })),
         topics: vec![topic],
         nodes: nodes.filter_map(node).collect(),

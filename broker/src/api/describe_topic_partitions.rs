@@ -112,7 +112,7 @@ fn describe(
     }
 }
 
-/// As in Kafka, the last known leader comes first.
+/// The partition's last known ELR. As in Kafka, the last known leader comes first.
 fn last_known_elr(partition: &Partition) -> Vec<i32> {
     let leader = partition.last_known_leader;
     let others = partition.states.last_known_elr.iter().copied().filter(|id| Some(*id) != leader);

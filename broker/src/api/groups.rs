@@ -10,7 +10,8 @@ use kafka::messages::*;
 use super::Context;
 use super::budget::{limit_repetitions, repetition_filter};
 
-/// Each filter of ListGroups is compared with every group. Fewer than 20 values have a meaning.
+/// The limit on filter values in ListGroups, because each is compared with every group. Fewer than
+/// 20 distinct values are meaningful.
 const LIST_FILTERS_MAX: usize = 100;
 
 /// Unwraps a coordinator reply. A reply type that does not match the request is a bug in the
@@ -82,7 +83,7 @@ pub(super) async fn offset_fetch(
     };
     let mut groups = Vec::new();
     for mut group in wire::fetch_offsets(&request, context.version, find) {
-        // A committed offset can have kilobytes of metadata.
+        // Limit duplicate partitions, because each committed offset can have kilobytes of metadata.
         let mut admit = repetition_filter();
         for topic in group.request.topics.iter_mut().flatten() {
             topic.partitions.retain(|partition| admit((topic.topic_id, *partition)));
@@ -91,7 +92,7 @@ pub(super) async fn offset_fetch(
         let reply = context.broker.groups.call(&group.request.group_id, query).await;
         let mut found = expect_reply!(reply, Reply::FetchOffsets);
         if let Ok(topics) = &mut found {
-            // The coordinator may not have removed the offsets of deleted topics yet.
+            // Hide the offsets of deleted topics, which the coordinator may not have removed yet.
             topics.retain(topic_exists);
         }
         groups.push(wire::fetch_offsets_group(group, &found));

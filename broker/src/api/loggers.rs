@@ -30,7 +30,7 @@ const MODULES: [&str; 11] = [
     "partition_log",
     "transaction_state",
 ];
-/// Nothing is logged as FATAL.
+/// Maps Kafka's log level names to filters. FATAL turns logging off, since nothing uses that level.
 const LEVELS: [(&str, LevelFilter); 6] = [
     ("FATAL", LevelFilter::OFF),
     ("ERROR", LevelFilter::ERROR),
@@ -57,7 +57,7 @@ pub(super) fn describe(
     Ok(entries.collect())
 }
 
-/// Applies all operations or none.
+/// Changes this broker's log levels. Applies all operations or none.
 pub(super) fn alter(
     context: &Context,
     broker: &str,
@@ -69,7 +69,7 @@ pub(super) fn alter(
     let changes = operations.iter().map(|(name, operation)| change(&loggers, name, operation));
     let changes: Vec<_> = changes.collect::<Result<_, _>>()?;
     if !validate_only {
-        // First, because the change may turn the audit log off.
+        // Write the audit entry first, because the change may turn the audit log off.
         context.audit(format_args!("changed log levels: {operations:?}"));
         changes.into_iter().for_each(|(module, level)| levels.set(module, level));
     }

@@ -38,7 +38,7 @@ pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Meta
         Some(topics) => context.version == 0 && topics.is_empty(),
     };
     let mut wanted = request.topics.unwrap_or_default();
-    // Java's admin client sends an empty name with an id.
+    // Ignore the name if there is a topic id: Java's admin client sends an empty name with it.
     wanted.iter_mut().filter(|it| !it.topic_id.is_nil()).for_each(|it| it.name = None);
     if context.version < TOPIC_ID_VERSION && wanted.iter().any(|it| it.name.is_none()) {
         return reject_all(wanted);

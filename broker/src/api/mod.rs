@@ -89,7 +89,7 @@ use crate::broker::Broker;
 /// The result of dispatching one request.
 pub enum Reply {
     Now(Chunks),
-    /// Resolves to `None` if no valid response can be sent, which closes the connection.
+    /// A pending response. It resolves to `None` if none can be sent, which closes the connection.
     Later(Pin<Box<dyn Future<Output = Option<Chunks>> + Send>>),
     /// Handling is postponed. The connection dispatches no further request until this resolves.
     Deferred(Pin<Box<dyn Future<Output = Reply> + Send>>),
@@ -260,7 +260,7 @@ impl UndecodedRequest {
 
     fn produce(self) -> Reply {
         if self.context.caller.rejected_batches().is_incomplete() {
-            // On a new connection, the client sends all unacknowledged batches again, in order.
+            // Close the connection, so that the client resends all unacknowledged batches in order.
             let reason = "cannot keep track of all rejected batches; the producer will reconnect";
             return Reply::Close(reason.into());
         }
@@ -285,7 +285,8 @@ impl UndecodedRequest {
             Err(error) => return Reply::Close(format!("{} v{version}: {error}", R::NAME)),
         };
         context.request_elements = body.elements();
-        // The log can take over the frame of a Produce request once nothing else refers to it.
+        // Drop this reference to the frame, so that the log can take a Produce batch without a
+        // copy.
         drop(body);
         let is_slow = charge.is_some();
         let mut responder = Responder { correlation_id, version, amendment: None, meter, charge };
@@ -304,7 +305,8 @@ impl UndecodedRequest {
         if !is_slow {
             return authorize_and_run();
         }
-        // Move the other connections to another thread. This one polls again with its own waker.
+        // This large request is slow, so move the other connections to another thread. A no-op
+        // waker is enough, because the connection polls the reply again with its own.
         crate::blocking::in_place(|| {
             authorize_and_run().start(&mut task::Context::from_waker(Waker::noop()))
         })
@@ -342,7 +344,8 @@ fn append(
     }
 }
 
-/// With acks=0, an error closes the connection, as in Kafka, so that the client notices.
+/// Builds the reply to a Produce request. With acks=0, an error closes the connection, as in Kafka,
+/// so that the client notices.
 fn produced(
     acks: i16,
     mut responder: Responder<ProduceResponse>,

@@ -88,7 +88,7 @@ pub(super) fn produce(
     let mut batches = Vec::with_capacity(slots);
     for mut topic in request.topic_data {
         if context.request_bytes > SHARED_FRAME_BYTES {
-            // The name is a slice of the frame, and would force the log to copy the batch.
+            // Copy the name: it is a slice of the frame, and would force the log to copy the batch.
             topic.name = Str::from(&*topic.name);
         }
         let found = find_topic(&image, &topic.name, topic.topic_id);
@@ -218,7 +218,8 @@ impl Pending {
                 let Err(error) = outcome else { continue };
                 fill_error(response, &error);
                 count_error(broker, broker.metrics.topics.other(), &error);
-                // The batch is in the log, but a truncation can make the producer unknown again.
+                // Remember the batch as rejected although it was appended, because a truncation can
+                // remove the producer's state from the log again.
                 if let Some(id) = *batch {
                     let (topic_id, partition) = (*topic_id, response.index);
                     SequencedBatch { context, topic: name, topic_id, partition, id }

@@ -14,7 +14,7 @@ use super::Context;
 use super::rejected_batches::{BatchId, Overtaking, RejectedBatches, Target};
 use crate::replica::ReplicaError;
 
-/// No topic can have a longer name.
+/// The maximum length of a topic name.
 pub(super) const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// A batch of an idempotent producer, and the partition as the request names it.
@@ -63,7 +63,8 @@ impl SequencedBatch<'_> {
     }
 
     pub(super) fn rejected(self, code: ErrorCode) {
-        // The Java client splits a batch that is too large, and sends the same sequences again.
+        // Remember only batches that the client will resend. That includes MESSAGE_TOO_LARGE: the
+        // Java client splits the batch and sends the same sequences again.
         if !code.retriable() && code != ErrorCode::MessageTooLarge {
             self.if_any_rejected(|rejected, target| rejected.failed(target, self.id));
         } else if self.topic.len() <= TOPIC_NAME_BYTES_MAX
@@ -91,7 +92,8 @@ impl SequencedBatch<'_> {
         overtaking == Some(Overtaking::Retry)
     }
 
-    /// Skips the metadata lookups in the usual case of a connection without rejected batches.
+    /// Calls `act` if the connection has rejected batches. Usually it has none, which saves the
+    /// metadata lookups.
     fn if_any_rejected<T>(self, act: impl FnOnce(&mut RejectedBatches, &Target) -> T) -> Option<T> {
         let mut rejected = self.context.caller.rejected_batches();
         if rejected.is_empty() {

@@ -65,8 +65,8 @@ impl Guards {
                 guards.unconfirmed.clear();
                 break;
             }
-            // A negative sequence fails validation, and must not become the log's expected
-            // sequence.
+            // Clamp a negative sequence, which fails validation later, so that it does not become
+            // the log's expected sequence.
             let base_sequence = base_sequence.max(0);
             let write =
                 TransactionalWrite { producer_id, producer_epoch, base_sequence, bumps_epoch };

@@ -66,7 +66,7 @@ struct Rejected {
     batch: BatchId,
     /// The topic id and leader epoch at the rejection, if this broker was the leader.
     leadership: Option<(Uuid, i32)>,
-    /// The lowest later sequence that has arrived since, and how often it was retried.
+    /// The lowest sequence that has arrived after the rejected batch's, and its number of retries.
     successor: Option<(i32, u32)>,
 }
 
@@ -86,7 +86,7 @@ impl RejectedBatches {
         self.is_incomplete = true;
     }
 
-    /// The highest sequence at which the producer may start if the log does not know it.
+    /// The highest sequence that the log may accept from this producer if it has no state for it.
     pub(super) fn first_sequence(&mut self, target: &Target, batch: BatchId) -> Option<i32> {
         let key = self.key(target, batch);
         let rejected = self.batches.get(&key)?.batch;
@@ -105,18 +105,18 @@ impl RejectedBatches {
         }
     }
 
-    /// Called when a batch is in the log. The log then checks the producer's sequence itself.
+    /// Forgets the producer's rejected batch after an append. The log now checks its sequence.
     pub(super) fn appended(&mut self, target: &Target, batch: BatchId) {
         self.remove_if(target, batch, |known| known.producer_epoch <= batch.producer_epoch);
     }
 
-    /// Called when a batch was rejected with an error that clients do not retry.
+    /// Forgets a batch that was rejected with an error that clients do not retry.
     pub(super) fn failed(&mut self, target: &Target, batch: BatchId) {
         self.remove_if(target, batch, |known| known == batch);
     }
 
-    /// Called when the log has rejected `batch` because it expects the sequence `expected`. Returns
-    /// `None` if that is not the sequence of an earlier, remembered batch.
+    /// Decides how to respond after the log has rejected `batch` because it expects the sequence
+    /// `expected`. Returns `None` if that is not the sequence of an earlier, remembered batch.
     pub(super) fn overtaking(
         &mut self,
         target: &Target,

@@ -16,7 +16,7 @@ pub(super) struct Responder<M> {
     pub(super) version: i16,
     pub(super) amendment: Option<(Amendment<M>, Context)>,
     pub(super) meter: Option<Arc<Meter>>,
-    /// Set for a request with unusually many elements.
+    /// The memory reserved for the response, if the request has unusually many array elements.
     pub(super) charge: Option<Charge>,
 }
 

@@ -43,7 +43,8 @@ impl Quota {
         let now = Duration::from_millis(monotonic_ms().unsigned_abs());
         let debt = context.broker.quotas.charge(&self.bucket, self.limit, amount, now);
         match self.limit.retention.filter(|_| !context.caller.throttle.was_ever_muted()) {
-            // A client that reconnects waits for earlier usage only until that is forgotten.
+            // On a connection that was never throttled, cap the delay for the client's earlier
+            // usage at the length of the quota windows, after which that usage expires.
             Some(windows) => {
                 debt.min(windows + Duration::from_secs_f64(amount / self.limit.per_second))
             }

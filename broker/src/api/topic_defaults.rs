@@ -32,7 +32,8 @@ pub(super) async fn apply(
     }
     let controller = context.broker.membership.controller.describe_quorum(timeout);
     let controller = while_lease_valid(context, controller).await?;
-    // A controller of an earlier release reports no settings, and keeps deciding.
+    // Use this broker's value only if the controller reports the key as unset. Older controllers
+    // report no settings, so send -1 and let them apply their own default.
     let own = |key: Setting<i32>| {
         let is_unset = controller.settings.iter().any(|it| it.key == key.name() && it.is_default);
         if is_unset { settings.get(key) } else { -1 }

@@ -51,7 +51,7 @@ fn command(request: &UpdateFeaturesRequest) -> Result<Command, ApiError> {
     }))
 }
 
-/// An update of a fixed feature succeeds without effect if it asks for the fixed level.
+/// Removes the updates of features whose level cannot change. Fails if one requests another level.
 fn without_fixed(mut updates: Vec<FeatureUpdate>) -> Result<Vec<FeatureUpdate>, ApiError> {
     let mut reasons = Vec::new();
     for Fixed { feature, level, reason } in FIXED {

@@ -60,13 +60,13 @@ impl MetadataCheckpoint {
         directories.filter_map(|it| read(&it.join(PREVIOUS_FILE))).max_by_key(Published::position)
     }
 
-    /// Stops writing to these directories. Blocks.
+    /// Stops writing the metadata checkpoint to these log directories. Blocks the calling thread.
     pub fn leave_out(&self, directories: &[PathBuf]) {
         let mut journals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         journals.retain(|it| !directories.contains(&it.directory));
     }
 
-    /// Writes the images that the broker applies.
+    /// Writes each metadata image that the broker applies to the checkpoint files.
     pub async fn run(self, images: Images) {
         let mut changes = images.changes();
         images.first().await;
@@ -129,8 +129,9 @@ impl Journal {
             return Ok(());
         }
         let generation = newest.epoch.generation;
-        // A recovery from an older copy may exceed this broker's generation by only one, like a mode
-        // switch. The lineage tells them apart, but feature level 1 has none.
+        // After a metadata recovery, keep the old file. A recovery from older metadata may raise
+        // the generation by only one, like a mode switch. The lineage (the image's record of
+        // recoveries) tells them apart, but feature level 1 has none.
         let recovered =
             newest.image.lineage.as_ref().map_or(0, |it| it.latest_recovery(generation));
         if self.generation.is_some_and(|it| it < recovered || generation.saturating_sub(it) > 1) {
@@ -185,7 +186,7 @@ fn entry(published: &Published, records: Vec<Record>) -> Vec<u8> {
     frame::encode(&entry)
 }
 
-/// The image after the last intact entry.
+/// Reads a checkpoint file, and returns the metadata image as of its last intact entry.
 fn read(path: &Path) -> Option<Published> {
     let mut newest = None;
     let replayed = fs::read(path).and_then(|it| replay(&it, &mut newest).map_err(io::Error::other));

@@ -35,7 +35,7 @@ pub(super) fn backoff(tries: u32) -> Duration {
 /// The addresses of all controllers that this broker knows.
 #[derive(Clone, Debug, Default)]
 pub struct Controllers {
-    /// host:port, as configured.
+    /// The controller addresses (host:port) from the broker's configuration.
     configured: Vec<String>,
     /// Overrides of the controllers' advertised addresses (`janus.peer.address.map`).
     mapped: BTreeMap<ControllerId, String>,

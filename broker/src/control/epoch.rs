@@ -2,7 +2,7 @@
 
 use metadata::ControllerEpoch;
 
-/// A message without an epoch counts as older than every epoch.
+/// Converts a controller epoch from gRPC. A missing one counts as older than every epoch.
 pub fn from_wire(epoch: Option<grpc::Epoch>) -> ControllerEpoch {
     let epoch = epoch.unwrap_or_default();
     ControllerEpoch { generation: epoch.generation, term: epoch.term }

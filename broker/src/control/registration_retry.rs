@@ -3,11 +3,11 @@
 use metadata::ControlError;
 
 const LOG_INTERVAL_MS: i64 = 10_000;
-/// A longer pause between two rejections means that no controller was active, and a new active
-/// controller restarts all sessions.
+/// The longest gap between two rejections of one series. A longer gap means that no controller was
+/// active, and a new active controller restarts all broker sessions.
 const PAUSE_MS_MAX: i64 = 5_000;
 
-/// One uninterrupted series of rejections.
+/// Tracks one uninterrupted series of rejected broker registrations.
 #[derive(Default)]
 pub(super) struct RegistrationRetry {
     first_ms: i64,

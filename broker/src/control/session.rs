@@ -53,7 +53,7 @@ pub struct SessionOptions {
     pub cluster_id: Arc<str>,
     pub credentials: Credentials,
     pub registration: Registration,
-    /// `initial.broker.registration.timeout.ms`.
+    /// How long to retry a rejected registration (`initial.broker.registration.timeout.ms`).
     pub registration_timeout_ms: i64,
     pub offers: Offers,
     pub usage_requests: watch::Sender<grpc::UsageRequest>,
@@ -153,7 +153,7 @@ impl From<tonic::Status> for Disconnect {
 }
 
 impl Session {
-    /// Runs until the receiver of updates is dropped.
+    /// Keeps this broker registered and receiving metadata, until the update receiver is dropped.
     pub async fn run(mut self) -> Result<(), SessionError> {
         let mut retry = RegistrationRetry::default();
         let mut failures = 0;

@@ -22,7 +22,7 @@ const WARNING_INTERVAL_MS: i64 = 10_000;
 pub(super) struct Appender {
     partition: Arc<Partition>,
     leader_epoch: i32,
-    /// See [`coordinator_state::Shard::owner`].
+    /// Names what a record key belongs to, for log messages ([`coordinator_state::Shard::owner`]).
     owner: fn(&Bytes) -> Option<String>,
     warned_ms: Option<i64>,
 }
@@ -36,7 +36,8 @@ impl Appender {
         Self { partition, leader_epoch, owner, warned_ms: None }
     }
 
-    /// Appends a write. The first slot of `completion` is settled when it is replicated.
+    /// Appends a coordinator's records as one batch. `completion` gets the result in its first slot
+    /// once they are replicated.
     pub(super) fn append(
         &mut self,
         write: &Write,
@@ -125,10 +126,11 @@ fn build(builder: &BatchBuilder) -> Result<Bytes, WriteError> {
     builder.build().map_err(|_| WriteError::TooLarge)
 }
 
-/// The codec for a batch of `bytes` that is too large. The window of zstd spans many subscriptions,
-/// but the log would convert the batch to the topic's codec if that has one.
+/// Chooses the codec for an oversized batch. Prefers zstd, whose window spans many members'
+/// subscriptions, unless the topic has its own codec, to which the log would convert the batch.
 fn codec(config: &LogConfig, bytes: usize) -> Codec {
-    // Release 0.2.0 skips a batch that decompresses to more when it loads a shard.
+    // Do not compress above this size: release 0.2.0 would skip the batch when it loads the
+    // partition.
     if bytes > DECOMPRESSED_BYTES { Codec::None } else { config.compression.unwrap_or(Codec::Zstd) }
 }
 

@@ -1,4 +1,4 @@
-//! The metadata image as shards see it.
+//! The view of the cluster metadata that the group and transaction coordinators get.
 
 use coordinator_state::{Cluster, Topic};
 use metadata::{ClusterImage, ConfigResource, DeletionCause, TopicPartition, Uuid};

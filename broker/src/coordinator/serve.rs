@@ -27,7 +27,7 @@ type Written = BoxFuture<'static, (WriteId, Result<(), WriteError>)>;
 
 /// An input to the event loop of a loaded shard.
 enum Event<S: Shard> {
-    /// `None` means that this broker has lost the leadership.
+    /// A message for the shard, or `None` if this broker has lost the partition's leadership.
     Message(Option<Message<S>>),
     Written(WriteId, Result<(), WriteError>),
     Called(S::Outcome),
@@ -72,7 +72,7 @@ impl<S: Shard> Serving<S> {
         }
     }
 
-    /// Runs until the sender of requests is dropped.
+    /// Runs the coordinator shard's event loop until the sender of requests is dropped.
     pub(super) async fn run(
         mut self,
         mut messages: mpsc::Receiver<Message<S>>,
@@ -145,7 +145,7 @@ impl<S: Shard> Serving<S> {
         let effects = step(&mut self.shard, &moment);
         for (token, reply) in effects.replies {
             if let Some(waiting) = self.waiting.remove(&token) {
-                // The client may have disconnected.
+                // Ignore a failed send: the client may have disconnected.
                 waiting.send(reply).ok();
             }
         }

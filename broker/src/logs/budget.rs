@@ -1,25 +1,27 @@
-//! Decides whether a copy fits into a log directory, so that a repair or a move does not fill it.
+//! Decides whether a replica fits into a log directory before it is re-replicated or moved there.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use partition_log::{DiskSpace, reserve};
 
-/// The copy of a lost replica leaves the disk's size divided by this for the other logs to grow.
+/// Re-replicating a lost log must leave 1/N of the disk free, so that the other logs can grow.
 const REPAIR_MARGIN_SHARE: u64 = 10;
 
 /// What the space is for, which determines how much must remain free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// The copy of a lost replica. It leaves a tenth of the disk and the reserve.
+    /// Re-replicating a lost log. A tenth of the disk and the reserved space must stay free.
     Repair { reserved_bytes: u64 },
-    /// A move that an operator requested. It leaves what a full directory needs to resume.
+    /// A replica move that an operator requested. As much must stay free as a full directory needs
+    /// to accept writes again.
     Move,
-    /// A copy to or from a stray. It needs no margin, because the original is removed afterwards.
+    /// Copying records to or from a stray (a log that is kept but not served). It needs no margin,
+    /// because the original is removed afterwards.
     Stray,
 }
 
-/// A copy was not started. Its message ends where the caller adds the remedy.
+/// A log does not fit into a log directory. The caller appends the remedy to the message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "it needs {}, but log directory {} can spare only {}",
@@ -33,16 +35,17 @@ pub struct NoSpace {
     spare_bytes: u64,
 }
 
-/// The space that copies may still take in one directory.
+/// The disk space in one log directory that is still available for copying logs into it.
 #[derive(Debug)]
 pub(super) struct Budget {
     directory: PathBuf,
-    /// `None` if not even an empty log is admitted.
+    /// The available bytes, or `None` if not even an empty log may be added.
     spare_bytes: Option<u64>,
 }
 
 impl Budget {
-    /// `promised_bytes` is what the running copies still need.
+    /// Computes the available space: the free bytes, less the margin for `purpose` and the
+    /// `promised_bytes` that logs being copied still need.
     pub(super) fn new(
         directory: &Path,
         disk: DiskSpace,

@@ -36,8 +36,8 @@ impl CheckpointOffsets {
     pub(super) const LOST: Self =
         Self { high_watermark: 0, recovery_point: -1, log_start_offset: 0, cleaned_offset: None };
 
-    /// Like [`Self::LOST`], for a replica that may be copied again only if it fits. This outlasts
-    /// the evidence that the broker once had another directory.
+    /// Like [`Self::LOST`], for a replica that may be re-replicated only if it fits on disk. The
+    /// entry keeps that rule in force after the broker has forgotten the missing log directory.
     pub(super) const UNCOPIED: Self = Self { recovery_point: -2, ..Self::LOST };
 
     /// The offsets to assume for a log without checkpoint entries. The recovery point is the start
@@ -230,7 +230,8 @@ impl LogDirectory {
             .map(|(_, checkpointed)| checkpointed)
             .collect();
         removed.iter().for_each(|before| contents.compare(Some(before), None));
-        // After a failure on a full disk, a periodic checkpoint may write the files without a sync.
+        // Track unsynced removals separately: if this write fails on a full disk, a periodic
+        // checkpoint may write the files without a sync.
         contents.has_unsynced_removals |= !removed.is_empty();
         let is_durable = !contents.has_unsynced_removals && !contents.stale.contains(&true);
         if is_durable || mutants::active(Mutant::KeepCheckpointsOfDeleted) {

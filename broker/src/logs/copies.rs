@@ -18,10 +18,10 @@ use super::placement::ReplicaKey;
 
 /// How soon a leader that did not report a size is asked again.
 const RETRY_MS: i64 = 500;
-/// How often a copy that did not fit is checked again.
+/// How often a lost replica that did not fit on disk is checked again.
 const RECHECK_MS: i64 = 5_000;
-/// The pause after a copy was dropped. It doubles each time, because the free space may overstate
-/// what fits, for example under a quota.
+/// The backoff after a partly re-replicated log was deleted for lack of space. It doubles each
+/// time, because the free space may overstate what fits, for example under a quota.
 const DROP_BACKOFF_MS: i64 = 10_000;
 const DROP_BACKOFF_MS_MAX: i64 = 600_000;
 
@@ -45,11 +45,11 @@ pub enum Deferral {
 
 #[derive(Default)]
 struct RepairCopy {
-    /// `None` while the copy is running.
+    /// Why re-replication is postponed, or `None` while it is running.
     deferral: Option<Deferral>,
     /// The size of the leader's log.
     leader_bytes: Option<u64>,
-    /// The earliest time at which the size is requested.
+    /// The earliest time at which to ask the leader for the size of its log.
     request_at_ms: i64,
     drop_backoff_ms: i64,
 }
@@ -66,7 +66,7 @@ impl RepairCopies {
         self.copies.lock().expect("no panic under this lock")
     }
 
-    /// Changes a copy, and adds it if it is new.
+    /// Applies `change` to the re-replication state of a lost replica, creating it if needed.
     fn change<T>(&self, key: ReplicaKey, change: impl FnOnce(&mut RepairCopy) -> T) -> T {
         let changed = change(self.lock().entry(key).or_default());
         self.size_needed.notify_one();
@@ -81,7 +81,7 @@ impl RepairCopies {
         self.lock().get(&key).is_some_and(|it| it.deferral.is_some())
     }
 
-    /// The running copies, each with the size of the leader's log, or 0 while that is unknown.
+    /// The replicas being re-replicated, each with the size of the leader's log, or 0 if unknown.
     pub(super) fn running(&self) -> Vec<(ReplicaKey, u64)> {
         let copies = self.lock();
         let running = copies.iter().filter(|(_, it)| it.deferral.is_none());
@@ -96,14 +96,14 @@ impl RepairCopies {
         self.lock().values().any(|it| it.leader_bytes.is_none())
     }
 
-    /// The copies whose leaders should be asked for the size now, in order.
+    /// The lost replicas whose leaders should be asked for their log size now, in order.
     pub fn due_for_size(&self, now_ms: i64) -> Vec<ReplicaKey> {
         let copies = self.lock();
         let due = copies.iter().filter(|(_, it)| it.is_due_for_size(now_ms));
         due.map(|(key, _)| *key).collect()
     }
 
-    /// Stores the response of a leader. `None` means that it did not report that size.
+    /// Stores the log sizes that a leader returned. `None` means that it did not report that one.
     pub fn set_sizes(&self, sizes: Vec<(ReplicaKey, Option<u64>)>, now_ms: i64) {
         let mut copies = self.lock();
         for (key, leader_bytes) in sizes {
@@ -117,12 +117,12 @@ impl RepairCopies {
         }
     }
 
-    /// Returns when a copy may have begun to need a size.
+    /// Waits until a lost replica may need the size of its leader's log.
     pub async fn size_needed(&self) {
         self.size_needed.notified().await;
     }
 
-    /// Returns when the log of a copy may open now, usually because its size has arrived.
+    /// Waits until opening a lost replica should be retried, usually because its size has arrived.
     pub async fn open_due(&self) {
         self.open_due.notified().await;
     }
@@ -131,8 +131,8 @@ impl RepairCopies {
         self.open_due.notify_one();
     }
 
-    /// Takes the size of a waiting copy for one attempt to open its log. The next attempt needs a
-    /// new one, because the leader's log changes.
+    /// Takes the leader's log size for one attempt to open a lost replica. The next attempt must
+    /// request it again, because the leader's log changes.
     pub(super) fn take_size(&self, key: ReplicaKey, now_ms: i64) -> Option<u64> {
         let mut copies = self.lock();
         let copy = copies.get_mut(&key).filter(|it| it.deferral.is_some())?;
@@ -142,23 +142,26 @@ impl RepairCopies {
         Some(leader_bytes)
     }
 
-    /// Makes a copy wait for its size. Returns the reason that it last had to wait.
+    /// Postpones re-replication until the leader's log size is known. Returns the latest reason for
+    /// postponing it.
     pub(super) fn await_size(&self, key: ReplicaKey) -> Deferral {
         self.change(key, |copy| copy.deferral.get_or_insert(Deferral::Unsized).clone())
     }
 
-    /// Makes a copy wait for space. Returns false if it was waiting for space already.
+    /// Postpones re-replication until there is disk space. Returns false if it already waits for
+    /// that.
     pub(super) fn await_space(&self, key: ReplicaKey, error: NoSpace) -> bool {
         let before = self.change(key, |copy| copy.deferral.replace(Deferral::NoSpace(error)));
         !matches!(before, Some(Deferral::NoSpace(_)))
     }
 
-    /// `leader_bytes` is `None` for a copy that an earlier process started.
+    /// Marks a lost replica as being re-replicated. `leader_bytes` is the size of the leader's log,
+    /// or `None` if re-replication began before a restart.
     pub(super) fn start(&self, key: ReplicaKey, leader_bytes: Option<u64>) {
         self.change(key, |copy| (copy.deferral, copy.leader_bytes) = (None, leader_bytes));
     }
 
-    /// Makes a copy wait whose log was deleted from `directory`.
+    /// Backs off after a partly re-replicated log was deleted from `directory` to free space.
     pub(super) fn dropped(&self, key: ReplicaKey, directory: PathBuf, now_ms: i64) -> Deferral {
         self.change(key, |copy| {
             copy.drop_backoff_ms =

@@ -16,12 +16,12 @@ use super::placement::{Placement, ReplicaKey};
 #[derive(Clone, Copy)]
 pub(super) struct LostReplica {
     pub(super) directory: usize,
-    /// Whether the controller is known to have it as offline.
+    /// Whether the controller is known to have marked this replica offline.
     pub(super) is_confirmed: bool,
 }
 
-/// Dereferences to the directories that this process has opened, including those that have failed
-/// since. Elsewhere they are identified by their index.
+/// All log directories of this broker. Dereferences to those that this process has opened,
+/// including any that have failed since. Other code identifies them by their index.
 pub struct Directories {
     online: Vec<LogDirectory>,
     offline: Vec<PathBuf>,
@@ -40,7 +40,7 @@ impl Deref for Directories {
 }
 
 impl Directories {
-    /// `offline` are the entries of `log.dirs` whose disk has failed.
+    /// Creates the set of log directories. `offline` are those whose disk has failed.
     pub fn new(
         online: Vec<LogDirectory>,
         offline: Vec<PathBuf>,
@@ -69,8 +69,8 @@ impl Directories {
         self.iter().enumerate().filter(|(at, _)| !self.health.has_failed(*at))
     }
 
-    /// The directories in which logs are searched. A failed one stays among them until it is
-    /// retired, so that no log in it is taken for one that never existed.
+    /// The directories to search for logs. A failed one is included until its logs are closed, so
+    /// that none of them is mistaken for a log that never existed.
     pub(super) fn in_use(&self) -> impl Iterator<Item = (usize, &LogDirectory)> {
         let in_use = self.placement().in_use();
         in_use.into_iter().map(|at| (at, &self[at]))
@@ -98,17 +98,17 @@ impl Directories {
         self.lock_lost().get(&key).copied()
     }
 
-    /// The replicas of retired directories that the controller may still count on.
+    /// The replicas in failed directories that the controller may not have marked offline yet.
     pub fn unconfirmed(&self) -> Vec<ReplicaKey> {
         self.lock_lost().iter().filter(|(_, it)| !it.is_confirmed).map(|(key, _)| *key).collect()
     }
 
-    /// Records that the controller has a replica of a retired directory as offline.
+    /// Records that the controller has marked a replica in a failed directory as offline.
     pub fn confirm(&self, key: ReplicaKey) {
         self.lock_lost().entry(key).and_modify(|it| it.is_confirmed = true);
     }
 
-    /// Call it when a replica has a log again, or has left this broker.
+    /// Stops tracking a replica as lost, once it has a log again or has left this broker.
     pub(super) fn clear_lost(&self, key: ReplicaKey) {
         self.lock_lost().remove(&key);
     }
@@ -130,8 +130,8 @@ impl Directories {
         self.placement.lock().expect("no panic under this lock")
     }
 
-    /// No replica changes its directory while the guard exists. Take it before any other
-    /// synchronous lock.
+    /// Takes the lock that keeps replicas from moving between log directories. Take it before any
+    /// other synchronous lock.
     pub fn hold_placement(&self) -> MutexGuard<'_, ()> {
         self.moves.lock().expect("no panic under this lock")
     }
@@ -209,7 +209,7 @@ impl Directories {
         }
     }
 
-    /// Frees the high watermark slots of replicas that have left this broker.
+    /// Frees the entries in the high watermark files of replicas that have left this broker.
     pub(super) fn release_slots(&self, has_left: impl Fn(&ReplicaKey) -> bool) {
         for (_, directory) in self.working() {
             if let Err(error) = directory.high_watermarks().release(&has_left) {

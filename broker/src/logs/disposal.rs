@@ -53,7 +53,7 @@ pub(super) struct Departure {
     /// Index into the log directories.
     directory: usize,
     name: Name,
-    /// The reason to record if the log becomes a stray.
+    /// The reason to record if the log is kept on disk instead of being deleted.
     reason: Reason,
     checkpointed: Option<CheckpointOffsets>,
     /// The summary of the log, if it was open.
@@ -61,7 +61,7 @@ pub(super) struct Departure {
 }
 
 impl Departure {
-    /// `at` is the index of `directory`.
+    /// Describes a log to dispose of that was never opened. `at` is the index of `directory`.
     pub(super) fn of_unopened(
         at: usize,
         directory: &LogDirectory,
@@ -121,8 +121,8 @@ impl Disposer {
         }
     }
 
-    /// Deletes each log or turns it into a stray. After a failure its directory stays in place, and
-    /// no other log can take its name.
+    /// Deletes each log, or sets it aside as a stray (kept but not served). After a failure its
+    /// directory stays in place, and no other log can take its name.
     pub(super) fn dispose(&self, image: &ClusterImage, departures: &[Departure]) {
         for (at, directory) in self.directories.iter().enumerate() {
             let here = || departures.iter().filter(|it| it.directory == at);
@@ -162,7 +162,7 @@ impl Disposer {
             None if stray::is_blank(&path) => return delete(partition_log::Reason::Empty),
             _ => {}
         }
-        // An unreadable log may be the last copy of committed records.
+        // Treat an unreadable log as possibly the last copy of committed records.
         let unreadable = |_| Summary { is_held: true, ..Summary::default() };
         let summary = summary.unwrap_or_else(|| Summary::read(&path).unwrap_or_else(unreadable));
         let Summary { last_epoch, is_held, .. } = summary;

@@ -27,7 +27,7 @@ enum State {
         needed_bytes: u64,
     },
     Full,
-    /// This is final.
+    /// The disk has failed. The directory never leaves this state.
     Failed,
 }
 
@@ -64,7 +64,7 @@ impl DiskStatus {
 pub struct DiskHealth {
     directories: Vec<PathBuf>,
     host: Host,
-    /// `janus.log.dir.reserved.bytes`
+    /// The space reserved in each log directory for a full disk (`janus.log.dir.reserved.bytes`).
     reserved_bytes: u64,
     status: watch::Sender<DiskStatus>,
     /// Whether every directory is writable. It saves each append the lock of `status`.
@@ -97,7 +97,8 @@ impl DiskHealth {
         })
     }
 
-    /// Call it with each image: `is_per_directory` depends on the feature level.
+    /// Sets whether a disk problem affects only its log directory, or the whole broker. This
+    /// depends on the feature level, so call it with each metadata image.
     pub fn set_per_directory(&self, is_per_directory: bool) {
         self.update(|status| {
             std::mem::replace(&mut status.is_per_directory, is_per_directory) != is_per_directory
@@ -165,7 +166,8 @@ impl DiskHealth {
         self.disk_space(directory).unwrap_or(DiskSpace { total_bytes: 0, free_bytes: 0 })
     }
 
-    /// The space for the copies of lost replicas. `promised_bytes` is what running ones still need.
+    /// The space in a directory for re-replicating lost logs. `promised_bytes` is what those in
+    /// progress still need.
     pub(super) fn repair_budget(&self, directory: usize, promised_bytes: u64) -> Budget {
         let purpose = Purpose::Repair { reserved_bytes: self.reserved_bytes };
         self.budget(directory, purpose, promised_bytes)
@@ -241,8 +243,8 @@ impl DiskHealth {
         }
     }
 
-    /// Allocates the reserve of a directory. If the directory was out of space and this succeeds,
-    /// it is writable again. Blocks.
+    /// Allocates a directory's reserved space (`janus.log.dir.reserved.bytes`). If the directory
+    /// was out of space and this succeeds, it is writable again. Blocks.
     pub fn take_reserve(&self, directory: usize) {
         let (path, was_full) = (&self.directories[directory], !self.has_space(directory));
         if let Err(error) = reserve::take(self.host, path, self.reserved_bytes, was_full) {

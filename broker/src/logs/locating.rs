@@ -58,8 +58,9 @@ impl Locator<'_> {
                 || directories[at].checkpointed(name).is_some_and(|it| it.recovery_point > 0);
             match partition_log::topic_id_of(&path(at)) {
                 Ok(Some(id)) if id == key.0 => logs.push((at, true)),
-                // The first sync of a log makes its topic id durable. Before that, a directory
-                // without one may belong to a deleted topic that a power loss brought back.
+                // Accept a log without a topic id only if it was ever synced, which makes the id
+                // durable. Otherwise it may belong to a deleted topic that a power loss brought
+                // back.
                 Ok(None) if was_synced() => logs.push((at, false)),
                 // A partially written topic id in a log that was never synced may also be a deleted
                 // topic's. An unreplicated log is kept anyway, and the file is completed when the
@@ -92,8 +93,8 @@ impl Locator<'_> {
             |at: usize| (!stray::is_blank(&path(at)), !directories.was_left_out(&directories[at]));
         logs.sort_by_key(|log| rank(log.0));
         let is_tie = |logs: &[(usize, bool)]| matches!(logs, [.., a, b] if rank(a.0) == rank(b.0) && rank(a.0).0);
-        // Both were replicated from leaders, so the more advanced one has the committed records of
-        // the other, as in an election.
+        // Break a tie by last epoch and end offset, as in an election. Both logs were replicated
+        // from leaders, so the more advanced one has the committed records of the other.
         let progress =
             |at: usize| Summary::read(&path(at)).ok().map(|it| (it.last_epoch, it.end_offset));
         let is_comparable =

@@ -34,7 +34,7 @@ pub struct LogManagerOptions {
     /// with, if they record one.
     pub last_store: Option<Uuid>,
     pub shared: Arc<Shared>,
-    /// `num.recovery.threads.per.data.dir`
+    /// The threads that open or close logs, per directory (`num.recovery.threads.per.data.dir`).
     pub threads_per_directory: usize,
 }
 
@@ -144,7 +144,7 @@ impl LogManager {
             self.disposer.sweep(image, &names.collect());
         }
         self.directories.release_slots(|key| !is_assigned(*key));
-        // From now on the checkpoints name every replica of a directory.
+        // Allow checkpoint writes, now that they would list every replica of a directory.
         self.directories.iter().for_each(LogDirectory::release);
         write_checkpoints();
         self.directories.record_log_dirs();
@@ -192,7 +192,8 @@ impl LogManager {
             is_startup,
         };
         let opened = opener.open(requests, locations, &|| self.repair_budgets(size_of));
-        // If a retired directory returns, the next start must prefer the logs of the others.
+        // Record which directories are in use, so that the next start prefers their logs if the
+        // failed directory comes back.
         if !is_startup && self.directories.in_use().count() < self.directories.len() {
             self.directories.record_log_dirs();
         }
@@ -212,7 +213,7 @@ impl LogManager {
         usable.map(|at| budgets[at].spare_bytes()).min().flatten()
     }
 
-    /// What the running copies of lost replicas still need, by directory.
+    /// The disk space that the logs being re-replicated still need, by directory.
     fn promised_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<u64> {
         let mut promised = vec![0u64; self.directories.len()];
         for (key, leader_bytes) in self.copies.running() {
@@ -238,7 +239,7 @@ impl LogManager {
         Ok(Relocation::begin(self.directories.clone(), key, id, to)?)
     }
 
-    /// Call it before a log is closed. Returns its directory, which no move changes afterwards.
+    /// Returns a log's directory, and keeps moves from changing it. Call it before closing the log.
     pub fn detach(&self, key: ReplicaKey) -> Option<usize> {
         self.directories.placement().remove(key)
     }
@@ -249,7 +250,8 @@ impl LogManager {
         let names: BTreeSet<Name> = closed.iter().map(|it| name_of(&it.id)).collect();
         let departures: Vec<_> = closed.into_iter().map(ClosedLog::into_departure).collect();
         self.disposer.dispose(image, &departures);
-        // Another directory may have a checkpoint entry from a time when the log was missing.
+        // Remove the checkpoint entries in all directories: another one may have an entry from a
+        // time when the log was missing.
         self.directories.forget(&names);
         self.release(&keys);
     }
@@ -273,8 +275,9 @@ impl LogManager {
         }
     }
 
-    /// Makes the copy of a lost replica an ordinary log. Call it under the partition's lock, so
-    /// that no move brings the marker back, and pass the result to [`Self::sync_completed_copies`].
+    /// Removes the marker file that flags a log as being re-replicated. Call it under the
+    /// partition's lock, so that no move brings the marker back, and pass the result to
+    /// [`Self::sync_completed_copies`].
     pub fn complete_copy(&self, key: ReplicaKey, log: &Log) -> PathBuf {
         self.copies.remove(key);
         if let Err(error) = reserve::unmark_repair_copy(log.directory()) {
@@ -283,8 +286,9 @@ impl LogManager {
         log.directory().to_owned()
     }
 
-    /// Syncs in the background, because the copies keep the disk busy and metadata updates must not
-    /// wait for it. A marker that a power loss brings back is removed again with the first update.
+    /// Makes the removal of re-replication marker files durable. It runs in the background, because
+    /// the disk is busy and metadata updates must not wait. A marker that a power loss brings back
+    /// is removed again with the first update.
     pub fn sync_completed_copies(&self, paths: Vec<PathBuf>) {
         if paths.is_empty() {
             return;
@@ -302,14 +306,14 @@ impl LogManager {
         }));
     }
 
-    /// The running copies of lost replicas in a directory.
+    /// The lost replicas that are being re-replicated into a directory.
     pub fn copies_in(&self, directory: usize) -> Vec<ReplicaKey> {
         let running = self.copies.running().into_iter().map(|(key, _)| key);
         running.filter(|key| self.directories.directory_of(*key) == Some(directory)).collect()
     }
 
-    /// Deletes the copy of a lost replica to free space, provided that it ends below `limit`.
-    /// Returns why the replica is offline now, and the files to remove.
+    /// Deletes a partly re-replicated log to free space, provided that it ends below offset
+    /// `limit`. Returns why the replica is offline now, and the files to remove.
     pub fn drop_copy(&self, closed: ClosedLog, limit: i64) -> (OpenError, Option<DeletedLog>) {
         let ClosedLog { key, id, directory, log, .. } = closed;
         let is_below_limit = log.log_end_offset() < limit;
@@ -364,8 +368,8 @@ impl LogManager {
     pub fn mark_clean_shutdown(&self, broker_epoch: i64, had_recovered: bool) {
         for (_, directory) in self.directories.working() {
             let epoch = match directory.clean_epoch {
-                // Until the logs are recovered, a directory is only as clean as the last shutdown
-                // left it.
+                // Write no marker if the last shutdown was unclean and log recovery has not
+                // finished.
                 None if !had_recovered => continue,
                 Some(last) if broker_epoch < 0 => last,
                 _ => broker_epoch,

@@ -73,7 +73,7 @@ impl Relocation {
     ) -> Result<(), MoveError> {
         let (directories, key) = (self.directories.clone(), self.key);
         let _moves = directories.hold_placement();
-        // Held to the end, so that a removal of the replica finds its log in the right directory.
+        // Hold this lock to the end, so that a removal of the replica finds the right directory.
         let mut placement = directories.placement();
         let from = placement.directory_of(key).ok_or(MoveError::Cancelled)?;
         if [from, self.to].into_iter().any(|at| directories.health().has_failed(at)) {
@@ -116,7 +116,7 @@ impl Relocation {
         slot.write(log, high_watermark)?;
         self.is_committed = true;
         let original = log.switch_to(&self.future, Uuid::new_v4());
-        // Only a startup can tell which of the two directories has the log after an error.
+        // End the process on an error: only a startup can tell which directory has the log then.
         remove_files(original.inspect_err(|error| health.abort(&error.path, error))?);
         Ok(slot)
     }

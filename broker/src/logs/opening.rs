@@ -49,7 +49,8 @@ pub enum OpenError {
         .0.display()
     )]
     DirectoryFailed(PathBuf),
-    /// This has been logged if it needs attention. Retry once the size of the copy is known.
+    /// Re-replication of a lost log is postponed. Retry once the leader's log size is known. The
+    /// reason has already been logged if it needs attention.
     #[error(transparent)]
     Deferred(#[from] Deferral),
     #[error("its copy caught up while it was closed to free space, and is being opened again")]
@@ -77,7 +78,7 @@ pub struct OpenRequest<'a> {
     pub key: ReplicaKey,
     pub state: &'a metadata::Partition,
     pub config: LogConfig,
-    /// The stray that an operator has selected to replace the log.
+    /// The stray (a log kept but not served) that an operator has selected to replace the log.
     pub chosen: Option<&'a StrayEntry>,
 }
 
@@ -115,7 +116,7 @@ struct Opening<'a> {
     directory: usize,
     location: Location,
     criticality: Criticality,
-    /// Whether the new log is the copy of a lost replica, and needed admission.
+    /// Whether the new log re-replicates a lost one, and had to pass the disk space check.
     is_copy: bool,
     /// The size of the leader's log, if it was requested.
     leader_bytes: Option<u64>,
@@ -127,7 +128,7 @@ impl Opening<'_> {
     }
 }
 
-/// The repair budgets of all directories. They are read only if a copy needs admission.
+/// The space in each directory for re-replicating lost logs. It is read only when needed.
 struct Budgets<'a> {
     read: &'a dyn Fn() -> Vec<Budget>,
     current: Option<Vec<Budget>>,
@@ -218,12 +219,12 @@ impl Opener<'_> {
         Ok(Opening { request, name, directory, location, criticality, is_copy, leader_bytes })
     }
 
-    /// Whether a new log would take the records of a directory that this broker no longer has.
+    /// Whether a new log needs a disk space check, because it replaces one in a lost log directory.
     fn needs_admission(&self, key: ReplicaKey, name: &Name, location: &Location) -> bool {
         let directories = self.directories;
         let was_deferred = || {
             let entry = Some(CheckpointOffsets::UNCOPIED);
-            // A new directory is presumably the replacement for the failed disk.
+            // Skip the space check if a directory is new: it presumably replaces the failed disk.
             !directories.iter().any(|it| it.is_new)
                 && directories.iter().any(|it| it.checkpointed(name) == entry)
         };
@@ -231,7 +232,7 @@ impl Opener<'_> {
             Location::Lost => {
                 directories.are_fewer() || self.copies.is_waiting(key) || was_deferred()
             }
-            // A crash or an error may have interrupted the creation of a copy.
+            // A replica may only look new, because a crash or an error interrupted its re-creation.
             Location::New => {
                 self.is_startup && directories.are_fewer() || self.copies.is_waiting(key)
             }
@@ -239,7 +240,7 @@ impl Opener<'_> {
         }
     }
 
-    /// Returns a directory that has space for the copy of a lost replica.
+    /// Returns a log directory that has enough space to re-replicate a lost log.
     fn admit(
         &self,
         request: &OpenRequest<'_>,
@@ -323,7 +324,8 @@ impl Opener<'_> {
                  broker and restore the files, or delete the records up to the end of the corruption"
             );
         }
-        // Mark the log before it gets its topic id, without which the next attempt discards it.
+        // Mark the log as being re-replicated before writing its topic id. After a failure in
+        // between, the next attempt discards the log, because it has no id.
         if opening.is_copy || was_copy && !reserve::is_repair_copy(&path) {
             reserve::mark_repair_copy(&path).inspect_err(|error| self.report_no_space(error))?;
         }
@@ -418,7 +420,8 @@ impl Opener<'_> {
                 if let Some(error) = errors.remove(&opening.directory) {
                     return Err(error.into());
                 }
-                // An earlier attempt has left this directory. Keeping it would add a stray on each retry.
+                // Delete an empty log left by an earlier attempt, or each retry would set another
+                // aside.
                 if !self.is_startup && stray::is_blank(&path) {
                     let reason = partition_log::Reason::Interrupted;
                     remove_files(DeletedLog::rename(&path, Uuid::new_v4(), reason)?);

@@ -32,7 +32,7 @@ impl Placement {
         self.placed.iter().filter(|(_, at)| **at == directory).map(|(key, _)| *key).collect()
     }
 
-    /// Returns the previous directory of the replica.
+    /// Assigns a replica to a log directory, and returns its previous one.
     pub(super) fn insert(&mut self, key: ReplicaKey, directory: usize) -> Option<usize> {
         let before = self.remove(key);
         self.placed.insert(key, directory);
@@ -56,7 +56,7 @@ impl Placement {
         self.retired.insert(directory);
     }
 
-    /// The directories that have not been retired.
+    /// The log directories, except failed ones whose logs have been closed.
     pub(super) fn in_use(&self) -> Vec<usize> {
         (0..self.counts.len()).filter(|at| !self.retired.contains(at)).collect()
     }
@@ -70,7 +70,7 @@ impl Placement {
             .expect("there is at least one directory")
     }
 
-    /// The directories that may get the copy of a lost replica, those with the fewest replicas
+    /// The directories into which a lost log may be re-replicated, those with the fewest replicas
     /// first. Cordoned directories are included only if there are no others.
     pub(super) fn candidates(&self) -> Vec<usize> {
         let mut candidates = self.in_use();

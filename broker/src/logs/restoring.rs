@@ -14,8 +14,8 @@ use super::placement::ReplicaKey;
 use super::stray_store::{StrayEntry, StrayError, StrayStore};
 use crate::clock::now_ms;
 
-/// An operator's request that this broker lead a partition with the records of a stray or of its
-/// halted follower. Dropping it withdraws the request.
+/// An operator's request that this broker lead a partition with the records of a set-aside log, or
+/// of a follower that refused to truncate them. Dropping it withdraws the request.
 pub struct Replacement {
     pub key: ReplicaKey,
     pub stray: Option<StrayId>,
@@ -49,7 +49,8 @@ impl Replacements {
         replacement
     }
 
-    /// Takes the requests for which `image` shows this broker elected, and returns their strays.
+    /// Takes the restore requests whose unclean election has happened in `image`, and returns the
+    /// set-aside logs to restore.
     pub fn take_due(&self, image: &ClusterImage) -> Vec<(ReplicaKey, StrayEntry)> {
         let is_elected = |it: &Replacement| {
             let topic = image.topic_by_id(&it.key.0);
@@ -70,7 +71,7 @@ impl Replacements {
             .collect()
     }
 
-    /// Checks that a stray which holds only the end of a log continues `log`, and fits.
+    /// Checks that a set-aside log suffix continues `log`, and that the disk has space for it.
     pub fn check_splice(&self, log: &Log, suffix: &StrayEntry) -> Result<(), StrayError> {
         let start_offset = suffix.stray.start_offset;
         let continues = start_offset <= log.log_end_offset()
@@ -81,8 +82,8 @@ impl Replacements {
         self.strays.check_space(log.directory(), suffix.stray.size_bytes)
     }
 
-    /// Prepares a closed log for being reopened: splices in `entry` if that holds only the end of a
-    /// log. Any other stray replaces the whole log when the replica is opened.
+    /// Prepares a closed log for restoring the set-aside log `entry`. A suffix is spliced in now. A
+    /// whole log replaces this one when the replica is reopened.
     pub fn prepare(&self, mut closed: ClosedLog, entry: &StrayEntry) {
         if entry.is_suffix()
             && let Err(error) = self.splice(&mut closed, entry)
@@ -96,7 +97,8 @@ impl Replacements {
         }
     }
 
-    /// Replaces the end of a log with a stray. The replaced records become a new stray.
+    /// Replaces the end of a log with a set-aside suffix. The replaced records are set aside in
+    /// turn.
     fn splice(&self, closed: &mut ClosedLog, entry: &StrayEntry) -> Result<(), StrayError> {
         let (log, start_offset) = (&mut closed.log, entry.stray.start_offset);
         self.check_splice(log, entry)?;

@@ -17,7 +17,7 @@ use super::checkpoints::{CheckpointOffsets, Name};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
 
-/// An operation on a stray failed.
+/// Why an operation on a stray (a log that is kept but not served) failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StrayError {
     #[error("no such stray; see `janus strays list`")]
@@ -37,7 +37,8 @@ pub enum StrayError {
     Splice(#[from] SpliceError),
 }
 
-/// A stray and what is needed to open it again. It is stored in the stray's directory.
+/// The description of a stray (a log that is kept but not served), with what is needed to reopen
+/// it. It is stored in the stray's directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StrayEntry {
     pub stray: Stray,
@@ -168,7 +169,7 @@ impl StrayEntry {
 
 pub struct StrayStore {
     directories: Arc<Directories>,
-    /// Read from disk when first needed.
+    /// The stray logs by id. They are read from disk when first needed.
     entries: OnceLock<Mutex<BTreeMap<StrayId, StrayEntry>>>,
 }
 
@@ -198,7 +199,7 @@ impl StrayStore {
     fn complete(&self, entry: StrayEntry) -> Stray {
         let Some(completed) = entry.completed() else { return entry.stray };
         let mut entries = self.lock();
-        // The files were read without the lock, so the entry may have changed.
+        // Replace the entry only if it did not change while the files were read without the lock.
         if entries.get(&entry.stray.id()).is_some_and(|it| it.stray == entry.stray) {
             entries.remove(&entry.stray.id());
             entries.insert(completed.stray.id(), completed.clone());
@@ -243,7 +244,7 @@ impl StrayStore {
         found
     }
 
-    /// Turns the closed log at `path` into a stray.
+    /// Renames the closed log at `path` to a stray, which stays on disk but is not served.
     pub(super) fn set_aside(
         &self,
         path: &Path,
@@ -280,7 +281,7 @@ impl StrayStore {
         Ok(())
     }
 
-    /// Creates a stray from the end of an open log, if it fits.
+    /// Copies the end of an open log to a new stray (kept but not served), if the disk has space.
     pub fn keep_suffix(
         &self,
         id: &TopicPartition,
@@ -322,7 +323,7 @@ impl StrayStore {
         self.lock().insert(entry.stray.id(), entry);
     }
 
-    /// Turns a stray into the log at `path`.
+    /// Moves a set-aside log to `path`, where it becomes a replica's log again.
     pub(super) fn restore_as_log(
         &self,
         entry: &StrayEntry,

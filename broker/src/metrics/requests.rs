@@ -6,7 +6,7 @@ use std::time::Instant;
 use kafka::{ApiKey, ErrorCode, SERVED};
 use telemetry::{Counter, Durations, Histogram, Kind, Page};
 
-/// Higher than any version of any API.
+/// The number of per-version counters for each API. It exceeds the highest version of any API.
 const VERSIONS: usize = 32;
 /// The APIs whose partition-level errors are counted.
 const COUNTED_ERRORS: [ApiKey; 2] = [ApiKey::Produce, ApiKey::Fetch];
@@ -18,11 +18,11 @@ const FETCH_FOLLOWER: &str = "FetchFollower";
 /// The metrics of all requests since the broker started.
 #[derive(Debug)]
 pub struct Requests {
-    /// Indexed like [`SERVED`]. The Fetch row counts only consumer fetches.
+    /// The metrics of each API, indexed like [`SERVED`]. The Fetch row counts only consumers.
     rows: Vec<Row>,
     /// Fetches of other brokers.
     follower_fetches: Row,
-    /// Indexed like [`COUNTED_ERRORS`], then by error code + 1.
+    /// The error counts, indexed like [`COUNTED_ERRORS`], then by error code + 1.
     errors: [Vec<Counter>; COUNTED_ERRORS.len()],
     /// Requests whose API or version is not served. Each closes its connection.
     pub unsupported: Counter,

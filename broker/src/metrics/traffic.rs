@@ -26,7 +26,7 @@ pub struct Traffic {
     pub failed_fetch_requests: Counter,
 }
 
-/// (name, help text, counter accessor)
+/// A traffic metric: its name, its help text, and the accessor of its counter.
 type MetricFamily = (&'static str, &'static str, fn(&Traffic) -> &Counter);
 
 /// Metrics that are reported both per topic and in total.

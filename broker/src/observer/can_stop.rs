@@ -1,4 +1,4 @@
-//! The response to `/can-stop`.
+//! The HTTP endpoint `/can-stop`, which reports whether this broker can be stopped safely.
 
 use std::collections::BTreeMap;
 

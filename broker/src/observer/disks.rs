@@ -68,7 +68,8 @@ pub(super) fn write_corruption(page: &mut Page, metrics: &Metrics) {
     }
 }
 
-/// Kafka exports these totals as gauges. A kernel without I/O accounting has no samples.
+/// Writes this process's disk read and write totals, as gauges like Kafka. They have no samples if
+/// the kernel lacks I/O accounting.
 pub(super) fn write_traffic(page: &mut Page) {
     let (read, written) = procinfo::own_disk_bytes().unzip();
     for (kind, help, bytes) in [

@@ -17,7 +17,7 @@ const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
 /// One replica on this broker, with its metadata and its local measurements.
 struct Replica<'a> {
     partition: &'a Arc<metadata::Partition>,
-    /// `None` if the replica is assigned to this broker, but its log could not be opened.
+    /// The replica's metrics, or `None` if its log could not be opened.
     measured: Option<Measured>,
     leads: bool,
 }

@@ -19,7 +19,7 @@ use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
 const DESCRIBE_LOG_DIRS_VERSION: i16 = 4;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the copies without a size are checked for a leader to ask.
+/// How often to look for lost replicas whose log size must be requested from the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Replicas with one leader, grouped by topic.
@@ -33,7 +33,7 @@ pub struct CopySizes {
 }
 
 impl CopySizes {
-    /// Runs until the task is dropped.
+    /// Requests the log sizes of lost replicas from their leaders, until the task is dropped.
     pub async fn run(self) {
         let copies = self.replicas.logs().copies();
         let (mut requests, mut asked) = (FuturesUnordered::new(), BTreeSet::new());

@@ -28,7 +28,7 @@ pub struct FailureMonitor {
 }
 
 impl FailureMonitor {
-    /// Runs until the task is dropped.
+    /// Takes the replicas in failed log directories offline, until the task is dropped.
     pub async fn run(self) {
         let directories = self.replicas.logs().directories();
         let mut status = directories.health().subscribe();
@@ -44,8 +44,8 @@ impl FailureMonitor {
         }
     }
 
-    /// Has the metadata thread close the logs of failed directories. A write that hangs on the disk
-    /// keeps it from that, and then only a restart helps.
+    /// Waits for the metadata thread to close the logs of failed directories. Ends the process
+    /// after `log.dir.failure.timeout.ms`, because only a restart helps if a write hangs.
     async fn await_retirement(&self) {
         let (logs, began) = (self.replicas.logs(), Instant::now());
         let timeout_ms =
@@ -63,7 +63,7 @@ impl FailureMonitor {
 
     async fn confirm(&self) {
         let (logs, me) = (self.replicas.logs(), self.replicas.options().me);
-        // These replicas are offline, so no report that begins later says otherwise.
+        // List the replicas first. They are offline, so no later state report can show them online.
         let keys = logs.directories().unconfirmed();
         if self.replicas.states().is_reporting()
             || self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_err()

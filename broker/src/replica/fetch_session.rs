@@ -54,7 +54,7 @@ pub struct FetchSession {
 }
 
 impl FetchSession {
-    /// With `id` 0, the session lives for only one request.
+    /// Creates an empty fetch session. With `id` 0, it lives for only one request.
     pub fn new(id: i32, moves: Moves) -> Self {
         Self {
             id,
@@ -204,7 +204,7 @@ impl FetchSessions {
         self.lock().reserve(follower, now_ms)
     }
 
-    /// Returns false if there is no space for the partitions of a client's session.
+    /// Caches a session. Returns false if a client's session has too many partitions to fit.
     pub fn insert(&self, session: FetchSession, owner: Owner, follower: bool, now_ms: i64) -> bool {
         let (id, partitions) = (session.id, session.partitions.peak_len());
         let session = Arc::new(tokio::sync::Mutex::new(session));
@@ -218,7 +218,7 @@ impl FetchSessions {
         self.lock().resize(session.id, session.partitions.peak_len())
     }
 
-    /// Removes idle sessions until it is dropped.
+    /// Periodically removes idle fetch sessions, until the future is dropped.
     pub async fn expire_idle(&self) {
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;

@@ -394,7 +394,8 @@ impl Fetcher {
             {
                 self.retries.insert((Instant::now() + HALT_POLL, key));
             }
-            // The replica is halted, or its role has changed and a `Change` is on its way.
+            // Skip a replica that has stopped replicating, or whose role has changed. In the second
+            // case a `Change` is on its way.
             let Ok(position) = position else {
                 continue;
             };

@@ -21,9 +21,9 @@ pub struct Flusher(Mutex<Queue>);
 struct Queue {
     partitions: VecDeque<Arc<Partition>>,
     threads: usize,
-    /// `num.io.threads`
+    /// The maximum number of flush threads (`num.io.threads`).
     threads_max: usize,
-    /// `janus.log.flush.linger.ms`
+    /// How long a sync is delayed to cover more appends (`janus.log.flush.linger.ms`).
     linger: Duration,
 }
 

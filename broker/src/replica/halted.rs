@@ -20,7 +20,7 @@ use crate::control::Images;
 use crate::logs::{LogManager, StrayError};
 
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
-/// How often halted replicas are checked against the metadata.
+/// How often followers that refused to truncate (halted) are checked against the metadata.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Backoff after a failed attempt to copy the records, for example for lack of space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ pub enum HaltError {
     Replica(#[from] ReplicaError),
 }
 
-/// The replicas that halted, each with the halt that was last reported.
+/// The followers that refused to truncate (halted), each with the halt that was last reported.
 type Registry = BTreeMap<ReplicaKey, (Arc<Partition>, Option<Halt>)>;
 
 #[derive(Default)]
@@ -86,8 +86,8 @@ impl Halts {
         Ok(partition.hold_halted().map_err(StrayError::from)?)
     }
 
-    /// Copies the records that the leader lacks to a stray, truncates the log, and lets the fetcher
-    /// continue. Blocks.
+    /// Saves the records that the leader lacks in a separate, unserved log, truncates the follower,
+    /// and lets it fetch again. Blocks.
     pub(super) fn resume(&self, logs: &LogManager, partition: &Partition) -> Result<(), HaltError> {
         let _copying = self.copying.lock().expect("no panic under this lock");
         let halt = partition.halt().ok_or(HaltError::NotHalted)?;
@@ -102,7 +102,7 @@ impl Halts {
     }
 }
 
-/// Runs until the task is dropped.
+/// Periodically reports or resumes followers that refused to truncate, until the task is dropped.
 pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
     loop {
         let is_idle = replicas.halts().lock().is_empty();

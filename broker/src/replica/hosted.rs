@@ -15,7 +15,7 @@ use crate::logs::OpenError;
 pub(super) struct OfflineReplica {
     pub(super) key: ReplicaKey,
     pub(super) id: TopicPartition,
-    /// Whether it has no log, and waits until a copy from its leader fits.
+    /// Whether its log is lost, and re-replication waits until the leader's log fits on disk.
     pub(super) is_deferred: bool,
 }
 
@@ -120,7 +120,7 @@ impl Hosted {
         self.lock_offline().values().map(|(replica, _)| replica.clone()).collect()
     }
 
-    /// Whether a log failed to open. Replicas that wait for a copy do not count.
+    /// Whether a log failed to open. Lost logs that wait to be re-replicated do not count.
     pub(super) fn has_unopened_logs(&self) -> bool {
         self.lock_offline().values().any(|(replica, _)| !replica.is_deferred)
     }

@@ -25,15 +25,16 @@ use crate::control::{COMMANDS_PER_CALL, Controller, Images, Lease, Requester};
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Added to the session timeout and a long poll: a dead broker may have sent its last heartbeat
-/// after its last fetch, and its fencing takes a moment to propagate.
+/// Extra time, beyond the session timeout and a long poll, before a broker counts as no longer
+/// fetching. A dead broker may have sent its last heartbeat after its last fetch, and its fencing
+/// takes a moment to propagate.
 const SILENCE_SLACK_MS: i64 = 500;
 
 pub struct IsrOptions {
     pub me: BrokerId,
-    /// `replica.lag.time.max.ms`
+    /// How long a follower may lag before it leaves the ISR (`replica.lag.time.max.ms`).
     pub lag_max_ms: i64,
-    /// `replica.fetch.wait.max.ms`
+    /// The longest wait of a follower's fetch (`replica.fetch.wait.max.ms`).
     pub fetch_wait_max_ms: i64,
 }
 
@@ -71,7 +72,7 @@ struct Changes {
 }
 
 impl IsrChanges {
-    /// Runs until the broker stops.
+    /// Proposes ISR changes to the controller until the broker stops.
     pub async fn run(mut self) {
         let mut changes = Changes::default();
         let mut images = self.images.changes();

@@ -25,7 +25,7 @@ const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 struct Move {
     key: ReplicaKey,
     partition: Arc<Partition>,
-    /// Index into the log directories.
+    /// The index of the destination log directory.
     to: usize,
     copied_bytes: AtomicU64,
     is_cancelled: AtomicBool,
@@ -122,7 +122,7 @@ impl DirectoryMoves {
                 Ok(()) => tracing::info!("{id} is now in {target}"),
                 Err(error) => tracing::warn!("{id} was not moved to {target}: {error}"),
             }
-            // The replica may have left a full directory.
+            // Recheck the replica's state, because it may have left a full directory.
             self.states.changed(job.key);
             self.queue().moves.retain(|_, it| !Arc::ptr_eq(it, &job));
         }

@@ -18,7 +18,8 @@ pub(super) struct Local<'a> {
     pub(super) is_open: &'a dyn Fn(ReplicaKey) -> bool,
     /// The open replicas of every topic with this name.
     pub(super) open_of_topic: &'a dyn Fn(&str) -> Vec<ReplicaKey>,
-    /// Whether the leader has reported the size that a deferred copy waits for.
+    /// Whether the leader has reported its log size, which a lost replica needs to be
+    /// re-replicated.
     pub(super) has_copy_size: &'a dyn Fn(ReplicaKey) -> bool,
 }
 
@@ -46,15 +47,16 @@ pub(super) enum Step<'a> {
     /// Applies topic configurations, except for a lower `min.insync.replicas`. It precedes the
     /// roles, because a smaller ISR in the same update may no longer suffice.
     ConfigureTopics(Topics),
-    /// Skips the replicas that did not open.
+    /// Makes each replica a leader or follower, except those whose log did not open.
     ApplyRoles(Vec<Assigned<'a>>),
-    /// It follows the roles, because this broker may no longer be the leader.
+    /// Applies a lower `min.insync.replicas`. It runs after the role changes, because this broker
+    /// may no longer be the leader.
     LowerMinIsr,
     AssignFetchers,
     DeleteProvenStrays,
 }
 
-/// What the records of an update mention.
+/// The partitions, topics and configurations that a metadata update touches.
 #[derive(Default)]
 struct Changes {
     partitions: Vec<TopicPartition>,
@@ -74,7 +76,8 @@ impl Changes {
                     changes.partitions.extend(partitions.map(|it| it.id.clone()));
                 }
                 Record::TopicRemoved(name) => {
-                    // The topic's throttles must not apply to the next topic of this name.
+                    // Reconfigure it too, so that its throttles do not apply to a new topic of this
+                    // name.
                     changes.reconfigured_topics.insert(name.clone());
                     changes.removed_topics.push(name.clone());
                 }
@@ -188,12 +191,12 @@ mod tests {
         image
     }
 
-    /// Broker 1 before an update. It shows a replica as the id of its topic.
+    /// The replicas of broker 1 before an update, each identified by its topic id.
     #[derive(Default)]
     struct Broker {
         is_startup: bool,
         open: Vec<(&'static str, u128)>,
-        /// With whether the replica waits for a copy.
+        /// The offline replicas: topic name, topic id, and whether it waits to be re-replicated.
         offline: Vec<(&'static str, u128, bool)>,
         sized: Vec<u128>,
     }

@@ -25,10 +25,10 @@ use crate::control::Images;
 use crate::metrics::Metrics;
 use crate::peer::PeerOptions;
 
-/// The pause before a repaired segment is searched again.
+/// The pause before a repaired segment is scanned again to verify the repair.
 const VERIFY_PAUSE: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// After this many rounds for one replica, the next ones follow after [`SLOW_RETRY_PAUSE`].
+/// The number of repair attempts for a replica before retries slow to [`SLOW_RETRY_PAUSE`].
 const QUICK_ROUNDS: u32 = 120;
 const SLOW_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
@@ -48,7 +48,7 @@ struct Attempts {
     reported: String,
 }
 
-/// Why no broker has supplied a range.
+/// Why no broker could supply intact batches for a corrupt range.
 struct Failure {
     reasons: Vec<String>,
     /// Whether every replica has responded.
@@ -56,7 +56,7 @@ struct Failure {
 }
 
 impl Repairer {
-    /// Runs until the task is dropped.
+    /// Repairs corrupt logs as they are reported, until the task is dropped.
     pub async fn run(self) {
         if mutants::active(Mutant::TruncateCorrupt) {
             return;
@@ -161,7 +161,7 @@ impl Repairer {
         }
     }
 
-    /// Returns false if the range no longer describes the log.
+    /// Repairs one corrupt range from another replica. Returns false if the log no longer has it.
     async fn repair_range(
         &self,
         partition: &Partition,
@@ -172,7 +172,7 @@ impl Repairer {
         let needed = |log: &Log, _| log.has_range(range).then(|| log.needed_offsets(range));
         let Some(needed) = partition.read_log(needed).flatten() else { return Ok(false) };
         let mut failure = Failure { reasons: Vec::new(), is_final: true };
-        // A partial copy costs a rewrite of the segment, so it is the last choice.
+        // Use a replica that has only part of the range last, because that costs a segment rewrite.
         let mut partial = None;
         for broker in candidates(&image, partition, self.peer.me) {
             match sources.read(&image, broker, key, needed.clone()).await {
@@ -189,7 +189,8 @@ impl Repairer {
                     if !error.is_final() || broker == self.peer.me || partial.is_some() {
                         continue;
                     }
-                    // The batch that is corrupt there may be one that compaction has removed here.
+                    // Try the batches after the other broker's corrupt one, which this replica may
+                    // not need if compaction has removed it here.
                     let later = sources.read_after_corruption(&image, broker, key, needed.clone());
                     let recognize =
                         |copy| partition.read_log(|log, _| log.recognize(range, &copy))?;
@@ -205,7 +206,7 @@ impl Repairer {
         }
     }
 
-    /// Replaces a range with the copy from `broker`. `None` after a failure.
+    /// Replaces a corrupt range with the batches read from `broker`. `None` after a failure.
     async fn apply(
         &self,
         partition: &Partition,
@@ -247,7 +248,8 @@ impl Failure {
     }
 }
 
-/// The replicas to ask for a copy, the most promising first. This broker comes last, for its strays.
+/// The brokers to ask for intact batches, the most promising first. This broker comes last, because
+/// a log that it has set aside may have them.
 fn candidates(image: &ClusterImage, partition: &Partition, me: BrokerId) -> Vec<BrokerId> {
     let Some(state) = image.partitions.get(&partition.id) else { return vec![me] };
     let mut replicas = state.replicas.to_vec();

@@ -64,14 +64,14 @@ impl StrayCommands<'_> {
         Ok(self.0.logs().strays().adopt(id, topic, topic_id)?)
     }
 
-    /// Makes a halted follower follow its leader, and keeps its extra records as a stray.
+    /// Resumes a follower that refused to truncate. Its extra records are kept in an unserved log.
     pub fn resume(&self, key: ReplicaKey) -> Result<(), StrayCommandError> {
         let partition = self.0.hosted(key).ok_or(HaltError::NotHalted)?;
         Ok(self.0.halts().resume(self.0.logs(), &partition)?)
     }
 
-    /// Checks that the stray, or else the halted replica, can become the partition's log at the
-    /// next unclean election.
+    /// Checks that a set-aside log, or else the follower that refused to truncate, can become the
+    /// partition's log at the next unclean election.
     pub fn stage_replacement(
         &self,
         key: ReplicaKey,

@@ -17,7 +17,7 @@ use crate::metrics::Metrics;
 
 /// How much is read between two pauses.
 const STEP_BYTES: usize = 1 << 20;
-/// A step counts as at least this, for the cost of opening a small segment.
+/// The minimum that a read counts toward the rate limit, to cover opening a small segment.
 const STEP_BYTES_MIN: usize = 16 << 10;
 /// The first pass waits this long at most, so that it does not slow down a broker's catch-up.
 const START_DELAY_MAX: Duration = Duration::from_secs(600);
@@ -35,15 +35,15 @@ pub struct Scrubber {
 
 #[derive(Clone, Copy)]
 struct Options {
-    /// `janus.log.scrub.max.bytes.per.second`
+    /// The scrubber's read rate limit (`janus.log.scrub.max.bytes.per.second`).
     bytes_per_second: u64,
-    /// `janus.log.scrub.interval.ms`
+    /// The interval between passes over all logs (`janus.log.scrub.interval.ms`).
     interval: Duration,
     read_at: Instant,
 }
 
 impl Scrubber {
-    /// Runs until the task is dropped.
+    /// Periodically scans all logs for corruption, until the task is dropped.
     pub async fn run(self) {
         let (mut last_start, mut delay_max) = (Instant::now(), START_DELAY_MAX);
         loop {
@@ -79,7 +79,7 @@ impl Scrubber {
         let first = rand::random_range(0..partitions.len().max(1));
         partitions.rotate_left(first);
         for partition in partitions {
-            // A busy log must not keep the pass from moving on.
+            // Stop at the current log end offset, so that a growing log cannot stall the pass.
             let (mut offset, end) =
                 (0, partition.read_log(|log, _| log.log_end_offset()).unwrap_or(0));
             while offset < end {

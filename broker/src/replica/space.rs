@@ -16,7 +16,7 @@ use crate::logs::DiskHealth;
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the broker knows of the cluster when it deletes copies.
+/// The metadata used to decide whether a partly re-replicated log may be deleted to free space.
 pub(super) struct ClusterView {
     pub(super) image: Arc<ClusterImage>,
     /// Whether a read-only state in `image` still holds in the controller, and will until this
@@ -58,7 +58,7 @@ impl SpaceMonitor {
         self.replicas.logs().health()
     }
 
-    /// Allocates the reserves, which finds the directories that are full. Call it after log
+    /// Allocates each directory's reserved space, which reveals full ones. Call it after log
     /// recovery.
     pub async fn start(&self) {
         for directory in 0..self.replicas.logs().directories().len() {
@@ -69,7 +69,7 @@ impl SpaceMonitor {
         self.handle_exhausted().await;
     }
 
-    /// Runs until the task is dropped.
+    /// Handles log directories that run out of space or regain it, until the task is dropped.
     pub async fn run(self) {
         let mut status = self.health().subscribe();
         loop {
@@ -99,14 +99,16 @@ impl SpaceMonitor {
         }
     }
 
-    /// Returns whether a copy was deleted.
+    /// Deletes partly re-replicated logs in a directory to free space. Returns whether it deleted
+    /// any.
     async fn drop_copies(&self, directory: usize) -> bool {
         if mutants::active(Mutant::RepairWithoutSpace)
             || self.replicas.logs().copies_in(directory).is_empty()
         {
             return false;
         }
-        // Only this task ends the full state, so no report that begins later says `Online`.
+        // Confirm that the image has the replicas' latest states. Only this task marks a full
+        // directory writable again, so no report that begins later can say `Online`.
         let is_confirmed = self.health().full().contains(&directory)
             && !self.replicas.states().is_reporting()
             && self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_ok();

@@ -46,7 +46,7 @@ impl LocalStates {
         }
     }
 
-    /// Whether an earlier state may still be on its way to the controller.
+    /// Whether a report of replica states may still be in flight to the controller.
     pub(super) fn is_reporting(&self) -> bool {
         self.is_reporting.load(Ordering::SeqCst)
     }
@@ -55,7 +55,8 @@ impl LocalStates {
         self.changed.lock().expect("no panic under this lock")
     }
 
-    /// `full` are the full log directories. `None` while the replica is being opened or removed.
+    /// Whether a replica is online, read-only or offline, given the `full` log directories. `None`
+    /// while it is being opened or removed.
     fn state_of(&self, key: ReplicaKey, full: &[usize]) -> Option<ReplicaState> {
         if !self.hosted.is_open(key) {
             return self.hosted.is_offline(key).then_some(ReplicaState::Offline);
@@ -133,7 +134,7 @@ impl StateReporter {
         }
     }
 
-    /// Runs until the task is dropped.
+    /// Reports changed replica states to the controller, until the task is dropped.
     pub async fn run(mut self) {
         let mut retry = interval(REJECTED_RETRY_INTERVAL);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -149,7 +150,7 @@ impl StateReporter {
         }
     }
 
-    /// Returns once the controller has responded to every state that the metadata lacks.
+    /// Reports all replica states that differ from the metadata, and waits for the responses.
     pub async fn catch_up(&mut self) {
         self.states.is_reporting.store(true, Ordering::SeqCst);
         loop {
@@ -187,7 +188,7 @@ impl StateReporter {
         reconcile(&image, self.me, &mut self.due, COMMANDS_PER_CALL, state_of)
     }
 
-    /// Returns false if a correction must be sent again.
+    /// Sends replica states to the controller. Returns false if any must be sent again.
     async fn submit(&mut self, corrections: Vec<Correction>) -> bool {
         let (broker, broker_epoch) = (self.me, self.membership.epoch());
         let commands: Vec<Command> = corrections

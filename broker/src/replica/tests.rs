@@ -37,7 +37,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// `log_dirs` are numbers, which serve as names and as ids.
+    /// Starts the test broker. Each number in `log_dirs` is both a directory's name and its id.
     async fn start(root: &Path, log_dirs: &[u128], image: ClusterImage) -> Self {
         let directories = log_dirs.iter().map(|number| {
             let path = root.join(number.to_string());
@@ -395,7 +395,7 @@ async fn the_replica_of_a_missing_directory_is_copied_only_if_it_fits() {
     let (log, marker) = (root.path().join("2/orders-0"), "janus-repair-copy");
     Broker::filled(root.path(), &[1, 2]).await;
     Broker::start(root.path(), &[2], out_of_sync(1)).await;
-    // This process no longer finds the missing directory in `janus-log-dirs`.
+    // Restart again, so that `janus-log-dirs` no longer lists the missing directory.
     let mut broker = Broker::start(root.path(), &[2], out_of_sync(1)).await;
     broker.receive_size(8_001).await;
     let error = broker.replicas.offline().remove(0).error;
@@ -475,7 +475,7 @@ async fn the_replica_of_a_failed_directory_is_copied_once_the_controller_has_it_
     let mut broker = Broker::filled(root.path(), &[1, 2]).await;
     broker.replicas.logs().health().set_per_directory(true);
     broker.replicas.disks().fail_at(&root.path().join("1/orders-0"), &"I/O error");
-    // This image may be outdated.
+    // This image may be outdated, so the replica stays offline until the controller confirms it.
     broker.decide(out_of_sync(1)).await;
     broker.receive_size(1_000).await;
     assert!(broker.replicas.offline()[0].error.contains("has failed"));

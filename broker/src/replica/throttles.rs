@@ -33,7 +33,7 @@ pub struct Throttles {
 
 #[derive(Default)]
 pub struct ReplicationThrottle {
-    /// `None` while no replica is throttled.
+    /// The replicas that are throttled, or `None` if there are none.
     scope: ArcSwapOption<Scope>,
     used: TokenBuckets<()>,
 }
@@ -64,7 +64,8 @@ impl Throttles {
         self.is_healing_enabled.load(Relaxed)
     }
 
-    /// Whether these records may add the first replica to this broker, or complete the last one.
+    /// Whether these metadata records may change the self-healing throttle, by starting the first
+    /// reassignment to this broker or completing the last one.
     pub(super) fn depends_on(&self, records: &[Record], me: BrokerId) -> bool {
         let adds =
             |it: &Record| matches!(it, Record::Partition(it) if it.adding_replicas.contains(&me));

@@ -36,7 +36,7 @@ pub(super) struct TopicConfigs<'a> {
 }
 
 impl<'a> TopicConfigs<'a> {
-    /// `settings` are the static settings of broker `me`.
+    /// Creates an empty cache. `settings` are the static settings of broker `me`.
     pub(super) fn new(settings: &Settings, image: &'a ClusterImage, me: BrokerId) -> Self {
         let settings = dynamic_settings(settings, image, me);
         Self { image, settings, resolved: BTreeMap::new() }

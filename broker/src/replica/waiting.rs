@@ -19,7 +19,8 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// Waits for as many outcomes as are expected with [`Completion::expect`].
+    /// Creates a completion for `slots` partitions. It waits for one outcome per call of
+    /// [`Completion::expect`].
     pub fn new(slots: usize) -> Arc<Self> {
         Arc::new(Self {
             // The request holds one count itself until it has appended to all partitions.

@@ -9,8 +9,8 @@ use crate::broker::Broker;
 /// each, they fit into the recorder's ring.
 const PARTITIONS_MAX: usize = 256;
 
-/// Call it before the update is applied. Returns the event to record afterwards, unless the update
-/// changes no partition.
+/// Records the leader and ISR changes of a metadata update, before it is applied. Returns the event
+/// to record afterwards, unless the update changes no partition.
 pub(super) fn trace(
     broker: &Broker,
     known: &ClusterImage,
@@ -33,7 +33,8 @@ pub(super) fn trace(
     (partitions > 0).then_some(Event::MetadataApplied { position, partitions, leading, omitted })
 }
 
-/// Skips partitions that never had a record, so that many idle ones do not displace those in use.
+/// Records one partition's leader or ISR change. Skips partitions that never had a record, so that
+/// many idle ones do not displace those in use.
 fn trace_partition(
     broker: &Broker,
     known: &ClusterImage,

@@ -10,7 +10,7 @@ use crate::groups::OFFSETS_TOPIC;
 use crate::replica::LeadershipChange;
 use crate::transactions::{STATE_TOPIC, is_enabled};
 
-/// Runs until the broker stops.
+/// Passes leadership changes to the group and transaction coordinators until the broker stops.
 pub(super) async fn run(
     broker: Arc<Broker>,
     mut changes: mpsc::UnboundedReceiver<LeadershipChange>,

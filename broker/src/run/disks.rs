@@ -8,7 +8,8 @@ use crate::control::{Intent, Membership, MetadataCheckpoint};
 use crate::logs::DiskStatus;
 use crate::replica::{FailureMonitor, Replicas, SpaceMonitor, StateReporter};
 
-/// Start it after log recovery. Runs until the task is dropped.
+/// Monitors the log directories and reports their health to the controller, until the task is
+/// dropped. Start it after log recovery.
 pub(super) async fn run(replicas: Arc<Replicas>, membership: Membership) {
     tokio::spawn(
         FailureMonitor { replicas: replicas.clone(), membership: membership.clone() }.run(),

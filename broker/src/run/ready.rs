@@ -9,7 +9,7 @@ pub(super) async fn log_when_unfenced(broker: Arc<Broker>) {
     let id = broker.options.id;
     let mut images = broker.membership.images.changes();
     let mut epochs = broker.membership.broker_epoch.clone();
-    // The image may still have the registration of the previous process.
+    // Compare the broker epoch too: the image may still have the previous process's registration.
     let is_unfenced = || {
         let epoch = broker.membership.epoch();
         broker.image().brokers.get(&id).is_some_and(|it| it.epoch == epoch && !it.fenced)

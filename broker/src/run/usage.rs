@@ -10,15 +10,18 @@ use crate::broker::Broker;
 use crate::control::SessionOptions;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// So many fit into a message. The others are reported once these have moved.
+/// The maximum number of log sizes in one report, so that it fits into a gRPC message. The other
+/// partitions are reported once these have moved.
 const SIZES_MAX: usize = 50_000;
 
-/// The controller repeats its request in every heartbeat response until it has the report.
+/// Sends a disk usage report whenever the controller asks. The controller repeats its request in
+/// every heartbeat response until it has the report.
 pub(super) async fn report(broker: Arc<Broker>, session: SessionOptions) {
     let mut requests = session.usage_requests.subscribe();
     while requests.changed().await.is_ok() {
         let (request, measured) = (*requests.borrow_and_update(), broker.clone());
-        // Without the setting, this broker would not throttle the copies.
+        // Do not report if self-healing is off here: this broker would not throttle the new
+        // replicas.
         if !broker.replicas.throttles().is_healing_enabled() {
             continue;
         }

@@ -51,7 +51,8 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
     let protocol =
         broker.network.config().listeners.get(&*name).map(|it| it.listener.security_protocol);
     let mut handshakes = match protocol {
-        // Without a handshake, a silent connection is evicted only at a connection limit.
+        // Plaintext has no handshake to time out. A connection that sends nothing is evicted only
+        // at a connection limit.
         Some(SecurityProtocol::Plaintext) => Handshakes::new(usize::MAX, Duration::MAX),
         _ => Handshakes::new(PENDING_HANDSHAKES, timeout),
     };

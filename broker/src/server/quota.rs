@@ -17,7 +17,7 @@ use crate::network::NetworkConfig;
 /// A rate limit allows a burst of this duration's worth of connections. This is also the longest
 /// delay for an IP address.
 const WINDOW: Duration = Duration::from_secs(1);
-/// How often a full listener looks for a silent connection to evict.
+/// How often a listener at its limit tries to evict a connection that has sent no request.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 /// Caps the interval between connections (1 / rate), which would overflow for a rate near zero.
 const INTERVAL_SECONDS_MAX: f64 = 3600.0;
@@ -78,7 +78,8 @@ impl ConnectionQuota {
         }
     }
 
-    /// Waits until the listener may serve another connection. Silent ones make way for it.
+    /// Waits until the listener may serve another connection. At the limit, it evicts the oldest
+    /// connection that has not completed its handshake or first request.
     pub(super) async fn acquire(
         self: &Arc<Self>,
         listener: &Arc<str>,

@@ -11,7 +11,8 @@ use tokio::io::{AsyncWrite, Interest};
 
 use crate::limits::WRITE_SLICES;
 
-/// Returns the number of bytes that were sent. It is 0 if a file has been truncated.
+/// Writes queued responses to the socket. Returns the number of bytes sent, which is 0 if a segment
+/// file has been truncated.
 pub(super) fn poll_send(
     stream: &mut Stream,
     context: &mut Context<'_>,

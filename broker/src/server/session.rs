@@ -51,7 +51,8 @@ enum State {
     Anonymous {
         api_versions: u8,
     },
-    /// After version 0 of the handshake, tokens are `raw`: they have no Kafka headers.
+    /// A SASL exchange is in progress. After SaslHandshake v0, tokens are `raw`: they have no Kafka
+    /// headers.
     Exchange {
         login: Login,
         raw: bool,
@@ -176,7 +177,8 @@ impl Session {
                     "the SASL mechanism cannot change during re-authentication",
                 ))
             }
-            // Without metadata there are no SCRAM users, and clients do not retry a rejected login.
+            // SCRAM users are unknown until metadata arrives. Close the connection instead of
+            // rejecting the login, which clients would not retry.
             Some(it)
                 if it.mechanism.name().starts_with("SCRAM")
                     && self.broker.membership.images.is_empty() =>

@@ -17,7 +17,7 @@ use crate::peer::{PeerConnection, PeerError, PeerOptions};
 const QUEUE: usize = 4_096;
 /// Maximum number of items in one request. Each item is at most half a megabyte.
 const BATCH: usize = 128;
-/// Longer than the time for which the receiving broker waits for replication.
+/// The response timeout. It exceeds the time for which the receiving broker waits for replication.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
 /// An idle connection sends an empty request at this interval. Otherwise the receiving broker would
 /// close it, and then suspect that this broker has died.

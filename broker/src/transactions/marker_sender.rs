@@ -34,7 +34,7 @@ use crate::replica::Replicas;
 const BACKOFF_DOUBLINGS: u32 = 10;
 /// Failures before the first warning. Further warnings are logged whenever the count doubles.
 const FAILURES_BEFORE_WARNING: u32 = 32;
-/// The pause between two searches for the strays of a missing partition.
+/// The pause before asking the brokers again whether they have kept a missing partition's log.
 const MISSING_BACKOFF: Duration = Duration::from_secs(1);
 
 impl Batched for WriteTxnMarkersRequest {

@@ -88,7 +88,7 @@ impl Transactions {
         Self { shards, verifier, marker_sender, marker_fence: MarkerFence::default() }
     }
 
-    /// See [`Verifier::verify`].
+    /// Checks that partitions belong to a producer's transaction. See [`Verifier::verify`].
     pub async fn verify(
         &self,
         verification: &Verification,
@@ -97,7 +97,8 @@ impl Transactions {
         self.verifier.verify(verification, partitions).await
     }
 
-    /// See [`Verifier::verify_offsets`].
+    /// Checks that a group's offsets partition is in a transaction. See
+    /// [`Verifier::verify_offsets`].
     pub async fn verify_offsets(
         &self,
         verification: &Verification,

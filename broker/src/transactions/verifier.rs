@@ -99,7 +99,8 @@ impl Verifier {
                 ErrorCode::TransactionAbortable if !verification.abortable => {
                     ErrorCode::InvalidTxnState
                 }
-                // The coordinator's metadata temporarily differs from this broker's.
+                // Return a retriable error: the coordinator's metadata temporarily differs from
+                // this broker's.
                 ErrorCode::UnknownTopicOrPartition | ErrorCode::OperationNotAttempted => {
                     ErrorCode::CoordinatorNotAvailable
                 }

@@ -14,10 +14,10 @@ use tonic::{Request, Status};
 
 pub use crate::secret::{Proof, Secret, SecretError};
 
-/// The metadata key that carries the token.
+/// The gRPC header that carries the authentication token.
 pub const TOKEN_HEADER: &str = "janus-token";
 
-/// What a process is to the cluster.
+/// The kind of process that a token identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Broker,
@@ -36,17 +36,17 @@ impl Role {
     }
 }
 
-/// Who sent a request. Present in the extensions of every request that passed a [`Guard`] with a
-/// secret.
+/// The authenticated sender of a request. A [`Guard`] with a secret adds it to the extensions of
+/// every request that it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub role: Role,
-    /// -1 for tools.
+    /// The broker or controller id, or -1 for a tool.
     pub node_id: i32,
 }
 
-/// Whether a member of the cluster has called over a connection. A server keeps one for each and puts it
-/// into the extensions of its requests, where a [`Guard`] finds it.
+/// Whether a connection has made an authenticated call. A server keeps one per connection, and
+/// passes it to the [`Guard`] in the request extensions.
 #[derive(Clone, Debug, Default)]
 pub struct Admission(Arc<Mutex<Admitted>>);
 
@@ -59,7 +59,7 @@ enum Admitted {
 }
 
 impl Admission {
-    /// False again once the secret of the last call is retired.
+    /// Whether the connection is authenticated. False again once its secret is rotated out.
     pub fn is_given(&self) -> bool {
         match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             Admitted::No => false,
@@ -69,7 +69,7 @@ impl Admission {
     }
 }
 
-/// The client half: puts the token on every request.
+/// The client side of authentication: adds the token to every gRPC request.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
     signer: Option<(Secret, Arc<str>, Peer)>,
@@ -77,12 +77,12 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// For a cluster without a secret.
+    /// Creates credentials without a token, for a cluster without a secret.
     pub fn none() -> Self {
         Self::default()
     }
 
-    /// `None` as secret makes [`Credentials::none`].
+    /// Creates credentials signed with `secret`, or [`Credentials::none`] if there is no secret.
     pub fn new(secret: Option<&Secret>, cluster_id: &str, role: Role, node_id: i32) -> Self {
         Self {
             signer: secret
@@ -119,7 +119,8 @@ impl Interceptor for Credentials {
     }
 }
 
-/// The server half: lets only members of the cluster pass. Without a secret everybody passes.
+/// The server side of authentication: accepts only cluster members. If no secret is configured, it
+/// accepts all callers.
 #[derive(Clone, Debug)]
 pub struct Guard {
     secret: Option<Secret>,
@@ -132,14 +133,14 @@ impl Guard {
         Self { secret, cluster_id: cluster_id.into(), only: None }
     }
 
-    /// A guard that refuses everybody who has another role.
+    /// Restricts this guard to callers with `role`.
     pub fn only(mut self, role: Role) -> Self {
         self.only = Some(role);
         self
     }
 
-    /// The id of the broker whose token this is. Unless a secret is required, a claim without proof is
-    /// returned too.
+    /// Verifies a broker's token, and returns its id and which secret signed it. An unverified id
+    /// is accepted too, unless a secret is required.
     pub fn verify_broker(&self, token: &str) -> Option<(i32, Option<Proof>)> {
         if let Some((peer, proof)) =
             self.secret.as_ref().and_then(|secret| self.check(secret, token))
@@ -326,7 +327,7 @@ mod tests {
                 windows.into(),
             ];
             for bytes in &copies {
-                // An older server has only the exact bytes.
+                // Simulate an older server, which accepts only the exact bytes of its secret file.
                 let (upgraded, older) = (read(bytes), Secret::new(bytes).unwrap());
                 assert!(admits(&upgraded, &older) && admits(&older, &upgraded), "{bytes:?}");
                 assert!(copies.iter().all(|other| admits(&upgraded, &read(other))), "{bytes:?}");

@@ -13,22 +13,22 @@ use crate::MESSAGE_BYTES_MAX;
 use crate::auth::Credentials;
 use crate::controller_client::ControllerClient as Generated;
 
-/// A connection that carries the token of its owner.
+/// A gRPC channel that adds the caller's authentication token to every request.
 pub type Connection = InterceptedService<Channel, Credentials>;
 /// A client of one controller. Cheap to clone; clones share the connection.
 pub type ControllerClient = Generated<Connection>;
 
-/// A dead peer that sends no reset (a machine or a network that went away) is noticed this late.
+/// The HTTP/2 ping interval. Pings detect a dead host or network, which sends no TCP reset.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why there is no connection.
+/// Why connecting to a controller failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// Fix the configuration.
+    /// The address is invalid, so the configuration must be fixed.
     #[error("'{endpoint}' is not HOST:PORT: {source}")]
     Address { endpoint: String, source: tonic::transport::Error },
-    /// Try another controller, or again later.
+    /// The controller is unreachable. Try another one, or retry later.
     #[error("cannot connect to {endpoint}: {}", innermost(.source))]
     Unreachable { endpoint: String, source: tonic::transport::Error },
 }
@@ -89,13 +89,13 @@ impl Service<Uri> for Connector {
             let socket = resolver::connect(endpoint).await?;
             let Some(tls) = tls else { return Ok(TokioIo::new(socket.into())) };
             let stream = tls.connect(uri.host().unwrap_or_default(), socket).await;
-            // A stale address may lead to a host with another certificate.
+            // Forget the cached address if TLS fails: it may be stale and lead to another host.
             stream.map(TokioIo::new).inspect_err(|_| resolver::forget(endpoint))
         })
     }
 }
 
-/// tonic says "transport error"; what happened stands at the end of its chain of sources.
+/// Returns the root cause of an error, because tonic itself reports only "transport error".
 fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut last = error;
     while let Some(source) = last.source() {

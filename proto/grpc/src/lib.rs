@@ -16,7 +16,7 @@ mod generated {
 
 pub use generated::*;
 
-/// Largest message that either side receives. A batch is cut at 1 MiB, so nothing comes near it.
+/// The maximum size of a received gRPC message. Metadata batches are split at 1 MiB, well below it.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// TLS on the controller listener. The default is plaintext.
@@ -24,7 +24,7 @@ pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 pub struct Tls {
     pub connector: Option<tls::Connector>,
     pub acceptor: Option<tls::Acceptor>,
-    /// Whether plaintext is accepted although there is an acceptor.
+    /// Whether plaintext connections are accepted even though TLS is configured.
     pub is_optional: bool,
 }
 

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
 use std::{fmt, io};
 
-/// Shorter secrets can be guessed.
+/// The minimum length of the cluster secret. A shorter one could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
 const SECRET_BYTES_MAX: u64 = 4096;
 
@@ -19,7 +19,7 @@ type Key = Arc<[u8]>;
 /// The shared secret of a cluster (`janus.cluster.secret.file`). Clones see every reload.
 #[derive(Clone)]
 pub struct Secret {
-    /// The primary one first.
+    /// The accepted keys. The first is the primary one, which signs tokens.
     keys: Arc<RwLock<Vec<Key>>>,
     pub(crate) is_required: bool,
 }
@@ -36,7 +36,8 @@ pub enum SecretError {
     Length(String),
 }
 
-/// Which secret a peer knew. Its connection is closed once that secret is retired.
+/// Identifies the secret that a peer authenticated with, so that its connection can be closed once
+/// that secret is rotated out.
 #[derive(Clone, Debug)]
 pub struct Proof(Weak<[u8]>);
 
@@ -52,7 +53,7 @@ impl Secret {
         read_keys(path).map(Self::from_keys)
     }
 
-    /// `None` if it is too short.
+    /// Creates a secret from these bytes, or returns `None` if they are too short.
     pub fn new(bytes: &[u8]) -> Option<Self> {
         key(bytes).map(|key| Self::from_keys(vec![key]))
     }
@@ -71,7 +72,7 @@ impl Secret {
         let next = read_keys(path)?;
         let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
         let changed = *keys != next;
-        // A secret that remains keeps its allocation, to which its proofs refer.
+        // Reuse the allocation of an unchanged key, because each `Proof` is a weak reference to it.
         *keys = next
             .iter()
             .map(|new| keys.iter().find(|old| *old == new).unwrap_or(new).clone())
@@ -116,9 +117,10 @@ fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
     Ok(keys)
 }
 
-/// The keys of the files that an editor or a shell makes of a text secret. A binary secret has none.
+/// The variants of a text secret as an editor or a shell may save it, with other encodings and line
+/// endings. Empty for a binary secret.
 fn saved_copies(original: &[u8]) -> Vec<Key> {
-    // Trimming took the last byte of a big-endian line end.
+    // In UTF-16BE, trimming white space leaves half of the final newline. Ignore that byte.
     let is_cut = original.starts_with(&[0xfe, 0xff]) && original.len() % 2 == 1;
     let text = text::decode(&original[..original.len() - usize::from(is_cut)]).unwrap_or_default();
     let text = text.trim_ascii();

@@ -3,7 +3,7 @@
 /// Defines the enum and its tables from one list of key, name and first flexible version.
 macro_rules! api_keys {
     ($($key:literal $name:ident $flexible_from:expr;)*) => {
-        /// Every API that Kafka 4.3 knows, those it no longer serves included, and the extension of Janus.
+        /// Every API key of Kafka 4.3, including removed APIs, and the Janus-specific ones.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -14,7 +14,7 @@ macro_rules! api_keys {
         }
 
         impl ApiKey {
-            /// Every API, by rising key.
+            /// Every API, in ascending order of key.
             pub const ALL: &'static [ApiKey] = &[$(ApiKey::$name,)*];
 
             /// The name in Kafka's documentation.
@@ -29,7 +29,7 @@ macro_rules! api_keys {
             }
         }
 
-        /// Gives an unknown key back.
+        /// Converts a numeric API key. An unknown key is returned as the error.
         impl TryFrom<i16> for ApiKey {
             type Error = i16;
 

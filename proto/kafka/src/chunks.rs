@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Bytes in several pieces, meant to be read and written as one.
+/// A byte sequence that is stored in several buffers or file regions, to avoid copying.
 #[derive(Clone, Debug, Default)]
 pub struct Chunks(pub Vec<Piece>);
 
@@ -103,7 +103,7 @@ impl FromIterator<Bytes> for Chunks {
     }
 }
 
-/// Equal content is equal, however it is cut.
+/// Compares the bytes, regardless of how they are split into pieces.
 impl PartialEq for Chunks {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.to_bytes() == other.to_bytes()

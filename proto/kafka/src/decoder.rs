@@ -11,21 +11,21 @@ use uuid::Uuid;
 
 use crate::{Chunks, Str};
 
-/// Heap bytes that decoding may take for each byte of the frame...
+/// The heap bytes that decoding may allocate per byte of the frame, beyond [`HEAP_ALLOWANCE`].
 pub const HEAP_PER_FRAME_BYTE: usize = 8;
-/// ...on top of this many, which every frame may take.
+/// The heap bytes that decoding may allocate for any frame, whatever its size.
 pub const HEAP_ALLOWANCE: usize = 1 << 20;
 
-/// A string counts as one more element for each this many bytes.
+/// A string counts toward the element limit once for every this many bytes.
 const STRING_BYTES_PER_ELEMENT: usize = 128;
 
-/// Why bytes are not the message they claim to be, and where in the frame.
+/// Why decoding a message failed, and at which position in the frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason} at byte {position}")]
 pub struct DecodeError {
     /// Offset from the start of the frame (without its length prefix).
     pub position: usize,
-    /// What was found there.
+    /// What is wrong with the bytes at `position`.
     pub reason: DecodeReason,
 }
 
@@ -37,7 +37,7 @@ pub enum DecodeReason {
     Truncated {
         /// How many bytes the value at this position needs at least.
         wanted: usize,
-        /// How many are left.
+        /// The number of bytes left in the frame.
         remaining: usize,
     },
     /// A length below zero that does not stand for null.
@@ -46,7 +46,7 @@ pub enum DecodeReason {
     /// Null in a version that does not allow it.
     #[error("null where a value is required")]
     UnexpectedNull,
-    /// A varint that does not end in time.
+    /// A varint is longer than its type allows.
     #[error("varint is longer than {0} bytes")]
     VarintTooLong(usize),
     /// A tagged field whose declared size is not the size of its value.
@@ -57,7 +57,7 @@ pub enum DecodeReason {
         /// Bytes that its value did not use.
         left: usize,
     },
-    /// The values of this frame would take more memory than a frame of its size may.
+    /// Decoding would allocate more memory than is allowed for a frame of this size.
     #[error("message needs too much memory for its size")]
     TooMuchMemory,
     /// The frame exceeds the limit of [`Decoder::with_element_limit`].
@@ -77,7 +77,7 @@ pub enum DecodeReason {
     /// No API has this key.
     #[error("unknown api key {0}")]
     UnknownApiKey(i16),
-    /// A response that answers another request.
+    /// The response's correlation id does not match the request's.
     #[error("response has correlation id {found}, expected {expected}")]
     CorrelationId {
         /// The id of the request.
@@ -87,7 +87,7 @@ pub enum DecodeReason {
     },
 }
 
-/// A position in a frame that is being read.
+/// Reads Kafka's wire types sequentially from one frame.
 #[derive(Debug)]
 pub struct Decoder {
     frame: Bytes,
@@ -101,7 +101,7 @@ pub struct Decoder {
 /// A tagged field that is being read; see [`Decoder::begin_tag`].
 #[derive(Debug)]
 pub struct Tag {
-    /// Which field it is.
+    /// The field's tag number.
     pub number: u32,
     outer_end: usize,
 }
@@ -114,15 +114,15 @@ impl Decoder {
         Self::with_element_limit(frame, usize::MAX)
     }
 
-    /// Also limits the total number of array elements and tagged fields. A long string counts as
-    /// several elements.
+    /// Like [`Self::new`], with a limit on the total number of array elements and tagged fields. A
+    /// long string counts as several elements.
     pub fn with_element_limit(frame: Bytes, elements_max: usize) -> Self {
         let end = frame.len();
         let heap_left = end.saturating_mul(HEAP_PER_FRAME_BYTE).saturating_add(HEAP_ALLOWANCE);
         Self { frame, position: 0, end, heap_left, elements: 0, elements_max }
     }
 
-    /// How many elements were counted.
+    /// The number of array elements and tagged fields counted toward the limit so far.
     pub fn elements(&self) -> usize {
         self.elements
     }
@@ -151,47 +151,47 @@ impl Decoder {
         DecodeError { position: self.position, reason }
     }
 
-    /// One byte; anything but zero is true.
+    /// Reads a one-byte boolean. Any nonzero value is true.
     pub fn bool(&mut self) -> Result<bool> {
         Ok(self.i8()? != 0)
     }
 
-    /// One signed byte.
+    /// Reads a signed byte.
     pub fn i8(&mut self) -> Result<i8> {
         self.fixed().map(i8::from_be_bytes)
     }
 
-    /// Two bytes, big endian.
+    /// Reads a big-endian INT16.
     pub fn i16(&mut self) -> Result<i16> {
         self.fixed().map(i16::from_be_bytes)
     }
 
-    /// Two bytes, big endian, unsigned.
+    /// Reads a big-endian UINT16.
     pub fn u16(&mut self) -> Result<u16> {
         self.fixed().map(u16::from_be_bytes)
     }
 
-    /// Four bytes, big endian.
+    /// Reads a big-endian INT32.
     pub fn i32(&mut self) -> Result<i32> {
         self.fixed().map(i32::from_be_bytes)
     }
 
-    /// Eight bytes, big endian.
+    /// Reads a big-endian INT64.
     pub fn i64(&mut self) -> Result<i64> {
         self.fixed().map(i64::from_be_bytes)
     }
 
-    /// Eight bytes, big endian, IEEE 754.
+    /// Reads a big-endian IEEE 754 double.
     pub fn f64(&mut self) -> Result<f64> {
         self.fixed().map(f64::from_be_bytes)
     }
 
-    /// Sixteen bytes.
+    /// Reads a 16-byte UUID.
     pub fn uuid(&mut self) -> Result<Uuid> {
         self.fixed().map(Uuid::from_bytes)
     }
 
-    /// An unsigned varint of at most five bytes.
+    /// Reads an unsigned varint of at most five bytes.
     pub fn unsigned_varint(&mut self) -> Result<u32> {
         let (value, length) = self.peek_varint(5)?;
         self.position += length;
@@ -199,30 +199,30 @@ impl Decoder {
         Ok(value as u32)
     }
 
-    /// A zigzag varint of at most five bytes, as records use it.
+    /// Reads a zigzag varint of at most five bytes, as used in records.
     pub fn varint(&mut self) -> Result<i32> {
         let value = self.unsigned_varint()?;
         Ok((value >> 1) as i32 ^ -((value & 1) as i32))
     }
 
-    /// A zigzag varint of at most ten bytes, as records use it.
+    /// Reads a zigzag varint of at most ten bytes, as used in records.
     pub fn varlong(&mut self) -> Result<i64> {
         let (value, length) = self.peek_varint(10)?;
         self.position += length;
         Ok((value >> 1) as i64 ^ -((value & 1) as i64))
     }
 
-    /// A string that must not be null. Malformed UTF-8 is replaced by U+FFFD, as Kafka does.
+    /// Reads a non-null string. Malformed UTF-8 is replaced by U+FFFD, as in Kafka.
     pub fn string(&mut self, flexible: bool) -> Result<Str> {
         let at = self.position;
         self.nullable_string(flexible)?.ok_or(null_at(at))
     }
 
-    /// A string or null.
+    /// Reads a length-prefixed string, or `None` if it is null.
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<Str>> {
         let length = if flexible { self.compact_length()? } else { i64::from(self.i16()?) };
         let Some(length) = self.length(length)? else { return Ok(None) };
-        // As in Kafka, a compact string is no longer than a classic one.
+        // As in Kafka, limit compact strings to the 32767 bytes of non-compact ones.
         if length > i16::MAX as usize {
             return Err(self.error(DecodeReason::InvalidLength(length as i64)));
         }
@@ -231,19 +231,19 @@ impl Decoder {
         if let Ok(string) = Str::try_from(bytes.clone()) {
             return Ok(Some(string));
         }
-        // One malformed byte becomes three.
+        // Budget for the worst case, in which each byte becomes a three-byte U+FFFD.
         self.charge(3 * bytes.len())?;
         self.count_elements(3 * length / STRING_BYTES_PER_ELEMENT)?;
         Ok(Some(Str::from(String::from_utf8_lossy(&bytes).into_owned())))
     }
 
-    /// A byte field that must not be null.
+    /// Reads a non-null byte field.
     pub fn bytes(&mut self, flexible: bool) -> Result<Bytes> {
         let at = self.position;
         self.nullable_bytes(flexible)?.ok_or(null_at(at))
     }
 
-    /// A byte field or null.
+    /// Reads a length-prefixed byte field, or `None` if it is null.
     pub fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<Bytes>> {
         match self.collection_length(flexible)? {
             Some(length) => self.take(length).map(Some),
@@ -251,17 +251,17 @@ impl Decoder {
         }
     }
 
-    /// A record set that must not be null.
+    /// Reads a non-null record set.
     pub fn records(&mut self, flexible: bool) -> Result<Chunks> {
         self.bytes(flexible).map(Chunks::from)
     }
 
-    /// A record set or null.
+    /// Reads a length-prefixed record set, or `None` if it is null.
     pub fn nullable_records(&mut self, flexible: bool) -> Result<Option<Chunks>> {
         Ok(self.nullable_bytes(flexible)?.map(Chunks::from))
     }
 
-    /// An array that must not be null; see [`Decoder::nullable_array`].
+    /// Reads a non-null array. See [`Decoder::nullable_array`].
     pub fn array<T>(
         &mut self,
         flexible: bool,
@@ -273,7 +273,7 @@ impl Decoder {
         self.nullable_array(flexible, version, element_size_min, element)?.ok_or(null_at(at))
     }
 
-    /// An array or null, whose elements take at least `element_size_min` bytes each.
+    /// Reads a nullable array, whose elements take at least `element_size_min` bytes each.
     pub fn nullable_array<T>(
         &mut self,
         flexible: bool,
@@ -292,7 +292,7 @@ impl Decoder {
         Ok(Some(elements))
     }
 
-    /// Whether a nullable struct follows.
+    /// Reads the marker byte of a nullable struct, and returns whether the struct is present.
     pub fn present(&mut self) -> Result<bool> {
         Ok(self.i8()? >= 0)
     }
@@ -331,7 +331,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Passes over all tagged fields of a struct that has none of its own.
+    /// Skips all tagged fields, for a struct whose schema defines none.
     pub fn skip_tags(&mut self) -> Result<()> {
         for _ in 0..self.tag_count()? {
             let tag = self.begin_tag()?;

@@ -8,16 +8,16 @@ use uuid::Uuid;
 
 use crate::{Chunks, Piece, Str};
 
-/// Pieces of a record set from this size on are passed on instead of copied.
+/// Record set buffers of at least this size are referenced by the frame instead of copied into it.
 const PIECE_BYTES_MIN: usize = 1024;
 
 /// Why a message cannot be written in a version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// A field holds more than its default but the version has no place for it.
+    /// A field has a non-default value, but does not exist in this version.
     #[error("{field} cannot be sent in version {version}")]
     UnsupportedField {
-        /// `Struct.field`.
+        /// The field's name, in the form `Struct.field`.
         field: &'static str,
         /// The version of the message.
         version: i16,
@@ -25,7 +25,7 @@ pub enum EncodeError {
     /// A field is null but the version does not allow it.
     #[error("{field} must not be null in version {version}")]
     UnexpectedNull {
-        /// `Struct.field`.
+        /// The field's name, in the form `Struct.field`.
         field: &'static str,
         /// The version of the message.
         version: i16,
@@ -38,7 +38,7 @@ pub enum EncodeError {
         /// The version that was asked for.
         version: i16,
     },
-    /// A string, byte field, array or frame is longer than its length field can say.
+    /// A string, byte field, array or frame is too long for its length prefix.
     #[error("length {0} is too large to be sent")]
     TooLong(usize),
 }
@@ -49,7 +49,7 @@ type Result<T> = std::result::Result<T, EncodeError>;
 #[derive(Debug, Default)]
 pub struct Encoder {
     head: BytesMut,
-    /// Pieces to insert, each with its place in `head`.
+    /// The record set buffers that were not copied, each with its insertion position in `head`.
     pieces: Vec<(usize, Piece)>,
     pieces_len: usize,
 }
@@ -61,12 +61,12 @@ pub struct Tags {
 }
 
 impl Encoder {
-    /// An empty frame with room for a small message.
+    /// Creates an encoder with capacity for a small message.
     pub fn new() -> Self {
         Self::with_capacity(256)
     }
 
-    /// An empty frame with room for `capacity` bytes besides large record sets.
+    /// Creates an encoder with `capacity` bytes for everything except large record sets.
     pub fn with_capacity(capacity: usize) -> Self {
         Self { head: BytesMut::with_capacity(capacity), pieces: Vec::new(), pieces_len: 0 }
     }
@@ -81,7 +81,7 @@ impl Encoder {
         self.len() == 0
     }
 
-    /// The frame, cut where record sets were put in.
+    /// Returns the encoded frame as a list of buffers, with large record sets as separate ones.
     pub fn finish(self) -> Chunks {
         let head = self.head.freeze();
         let mut chunks = Vec::with_capacity(2 * self.pieces.len() + 1);
@@ -99,64 +99,64 @@ impl Encoder {
         Chunks(chunks)
     }
 
-    /// One byte, 1 or 0.
+    /// Writes a boolean as one byte, 1 or 0.
     pub fn bool(&mut self, value: bool) {
         self.i8(i8::from(value));
     }
 
-    /// One signed byte.
+    /// Writes a signed byte.
     pub fn i8(&mut self, value: i8) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Two bytes, big endian.
+    /// Writes a big-endian INT16.
     pub fn i16(&mut self, value: i16) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Two bytes, big endian, unsigned.
+    /// Writes a big-endian UINT16.
     pub fn u16(&mut self, value: u16) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Four bytes, big endian.
+    /// Writes a big-endian INT32.
     pub fn i32(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Eight bytes, big endian.
+    /// Writes a big-endian INT64.
     pub fn i64(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Eight bytes, big endian, IEEE 754.
+    /// Writes a big-endian IEEE 754 double.
     pub fn f64(&mut self, value: f64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Sixteen bytes.
+    /// Writes a 16-byte UUID.
     pub fn uuid(&mut self, value: Uuid) {
         self.raw(value.as_bytes());
     }
 
-    /// An unsigned varint.
+    /// Writes an unsigned varint of up to five bytes.
     pub fn unsigned_varint(&mut self, value: u32) {
         let (bytes, length) = varint_bytes(u64::from(value));
         self.raw(&bytes[..length]);
     }
 
-    /// A zigzag varint, as records use it.
+    /// Writes a zigzag varint, as used in records.
     pub fn varint(&mut self, value: i32) {
         self.unsigned_varint(((value << 1) ^ (value >> 31)) as u32);
     }
 
-    /// A zigzag varint of up to ten bytes, as records use it.
+    /// Writes a zigzag varint of up to ten bytes, as used in records.
     pub fn varlong(&mut self, value: i64) {
         let (bytes, length) = varint_bytes(((value << 1) ^ (value >> 63)) as u64);
         self.raw(&bytes[..length]);
     }
 
-    /// A string; Kafka allows 32767 bytes.
+    /// Writes a length-prefixed string. Kafka allows at most 32767 bytes.
     pub fn string(&mut self, value: &str, flexible: bool) -> Result<()> {
         let length = i16::try_from(value.len()).map_err(|_| EncodeError::TooLong(value.len()))?;
         if flexible {
@@ -168,7 +168,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// A string or null.
+    /// Writes a string, or the null length for `None`.
     pub fn nullable_string(&mut self, value: Option<&Str>, flexible: bool) -> Result<()> {
         match value {
             Some(value) => self.string(value, flexible),
@@ -183,14 +183,14 @@ impl Encoder {
         }
     }
 
-    /// A byte field.
+    /// Writes a length-prefixed byte field.
     pub fn bytes(&mut self, value: &[u8], flexible: bool) -> Result<()> {
         self.collection_length(value.len(), flexible)?;
         self.raw(value);
         Ok(())
     }
 
-    /// A byte field or null.
+    /// Writes a byte field, or the null length for `None`.
     pub fn nullable_bytes(&mut self, value: Option<&Bytes>, flexible: bool) -> Result<()> {
         match value {
             Some(value) => self.bytes(value, flexible),
@@ -201,7 +201,7 @@ impl Encoder {
         }
     }
 
-    /// A record set.
+    /// Writes a length-prefixed record set, without copying its large buffers.
     pub fn records(&mut self, value: &Chunks, flexible: bool) -> Result<()> {
         self.collection_length(value.len(), flexible)?;
         for piece in &value.0 {
@@ -215,7 +215,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// A record set or null.
+    /// Writes a record set, or the null length for `None`.
     pub fn nullable_records(&mut self, value: Option<&Chunks>, flexible: bool) -> Result<()> {
         match value {
             Some(value) => self.records(value, flexible),
@@ -226,7 +226,7 @@ impl Encoder {
         }
     }
 
-    /// An array.
+    /// Writes an array's length and then its elements.
     pub fn array<T>(
         &mut self,
         value: &[T],
@@ -238,7 +238,7 @@ impl Encoder {
         value.iter().try_for_each(|each| element(each, self, version))
     }
 
-    /// An array or null.
+    /// Writes an array, or the null length for `None`.
     pub fn nullable_array<T>(
         &mut self,
         value: Option<&Vec<T>>,
@@ -255,23 +255,24 @@ impl Encoder {
         }
     }
 
-    /// Says whether a nullable struct follows.
+    /// Writes the marker byte that tells whether a nullable struct is present.
     pub fn present(&mut self, present: bool) {
         self.i8(if present { 1 } else { -1 });
     }
 
-    /// The end of a struct that has no tagged field to send.
+    /// Ends a struct with a tagged field count of zero.
     pub fn no_tags(&mut self) {
         self.i8(0);
     }
 
-    /// Starts the tagged fields of a struct, of which schemas have far less than 128.
+    /// Starts a struct's tagged fields. Their count takes one byte, since no schema comes near 128.
     pub fn begin_tags(&mut self) -> Tags {
         self.no_tags();
         Tags { count_at: self.head.len() - 1 }
     }
 
-    /// Starts a tagged field and says where its value begins. Tags must come in rising order.
+    /// Starts a tagged field, and returns the position of its value. Tags must be in ascending
+    /// order.
     pub fn begin_tag(&mut self, tags: &Tags, number: u32) -> usize {
         self.head[tags.count_at] += 1;
         self.unsigned_varint(number);
@@ -314,7 +315,7 @@ impl Encoder {
     }
 }
 
-/// A field's value where the version does not allow null.
+/// Unwraps a field that is not nullable in this version, or fails if it is null.
 pub(crate) fn required<'a, T>(
     value: &'a Option<T>,
     field: &'static str,

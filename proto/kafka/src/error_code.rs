@@ -6,7 +6,7 @@
 /// Defines the enum and its tables from one list.
 macro_rules! error_codes {
     ($($code:literal $variant:ident $name:literal $retriable:literal $message:literal;)*) => {
-        /// What went wrong, as a response says it.
+        /// An error code of the Kafka protocol.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -14,7 +14,7 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// Every code, in rising order.
+            /// Every error code, in ascending order.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$variant,)*];
 
             /// The name in Kafka's documentation, `NOT_LEADER_OR_FOLLOWER` for example.
@@ -22,7 +22,7 @@ macro_rules! error_codes {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// One sentence for people.
+            /// A human-readable description of the error.
             pub const fn message(self) -> &'static str {
                 match self { $(Self::$variant => $message,)* }
             }

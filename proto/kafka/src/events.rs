@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{ApiKey, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, Message, Request};
 
-/// The reader's cursor: the `next` of the last page, or zeros.
+/// Requests a page of controller events. The cursor is the previous page's `next`, or zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventsRequest {
     pub process: i64,

@@ -7,7 +7,7 @@ use crate::{
     RequestHeader, Str, response_header_version,
 };
 
-/// The bytes of a request to send, length prefix included.
+/// Encodes a request as a frame, including the length prefix.
 pub fn encode_request<R: Request>(
     correlation_id: i32,
     client_id: Option<Str>,
@@ -22,7 +22,7 @@ pub fn encode_request<R: Request>(
     finish(e)
 }
 
-/// The bytes of a response to send, length prefix included.
+/// Encodes a response as a frame, including the length prefix.
 pub fn encode_response<M: Message>(
     correlation_id: i32,
     response: &M,
@@ -37,8 +37,8 @@ pub fn encode_response<M: Message>(
     finish(e)
 }
 
-/// The response in a received frame, which is given without its length prefix. Bytes behind the
-/// body are ignored, as Kafka ignores them.
+/// Decodes a response frame, given without its length prefix. As in Kafka, trailing bytes are
+/// ignored.
 pub fn decode_response<R: Request>(
     frame: Bytes,
     correlation_id: i32,

@@ -6,14 +6,14 @@
 
 use crate::{ApiKey, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, Str};
 
-/// What stands in front of every request.
+/// The header that precedes every request body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
     /// The API that is called.
     pub api_key: ApiKey,
-    /// Its version; whether that is served is not checked here.
+    /// The API version. Decoding does not check that the broker supports it.
     pub api_version: i16,
-    /// Comes back in the response.
+    /// The id that the response echoes, so that the client can match it to the request.
     pub correlation_id: i32,
     /// The client's name for itself, used in quotas and logs.
     pub client_id: Option<Str>,

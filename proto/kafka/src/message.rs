@@ -26,9 +26,9 @@ pub trait Message: Sized {
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError>;
 }
 
-/// A request body and the body that answers it.
+/// A request body, linked to its response type.
 pub trait Request: Message {
-    /// The answer, in the same version.
+    /// The response type, which is encoded in the same version as the request.
     type Response: Message;
 }
 
@@ -47,7 +47,7 @@ pub trait Data: Sized {
     /// Writes the value without the version that precedes it; see [`Message::encode`].
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError>;
 
-    /// Reads two bytes of version and then the value.
+    /// Decodes a value that is prefixed with its two-byte schema version.
     fn from_versioned(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut d = Decoder::new(bytes);
         let version = d.i16()?;
@@ -62,7 +62,7 @@ pub trait Data: Sized {
         Self::decode(&mut d, version)
     }
 
-    /// Writes two bytes of version and then the value.
+    /// Encodes the value, prefixed with its two-byte schema version.
     fn to_versioned(&self, version: i16) -> Result<Bytes, EncodeError> {
         let mut e = Encoder::new();
         e.i16(version);

@@ -35,7 +35,7 @@ macro_rules! offsets_keys {
                 }
             }
 
-            /// Writes the key of a record; of an unknown type only its number.
+            /// Encodes the record key. For an unknown record type, only the type number is written.
             pub fn to_bytes(&self) -> Result<Bytes, EncodeError> {
                 let mut e = Encoder::new();
                 match self {

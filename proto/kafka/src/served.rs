@@ -10,18 +10,17 @@ use crate::{ApiKey, Chunks, EncodeError, ErrorCode, encode_response};
 /// An API that the broker serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Served {
-    /// Which API.
     pub key: ApiKey,
-    /// The lowest version that is answered.
+    /// The lowest supported version.
     pub min: i16,
-    /// The highest version that is answered.
+    /// The highest supported version.
     pub max: i16,
-    /// The lowest version that ApiVersions names.
+    /// The lowest version that ApiVersions advertises, which may be below `min`.
     pub advertised_min: i16,
 }
 
 impl Served {
-    /// Whether requests of this version are answered.
+    /// Whether the broker supports this version of the API.
     pub fn has(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)
     }
@@ -31,9 +30,9 @@ const fn served(key: ApiKey, min: i16, max: i16) -> Served {
     Served { key, min, max, advertised_min: min }
 }
 
-/// What the broker serves, by rising key.
+/// The supported APIs and their versions, in ascending order of key.
 pub const SERVED: &[Served] = &[
-    // librdkafka before 2.11 stops compressing when Produce 0 to 2 are missing (KAFKA-18659).
+    // Advertise Produce 0 to 2, or librdkafka before 2.11 stops compressing (KAFKA-18659).
     Served { key: ApiKey::Produce, min: 3, max: 13, advertised_min: 0 },
     served(ApiKey::Fetch, 4, 18),
     served(ApiKey::ListOffsets, 1, 11),
@@ -97,15 +96,14 @@ pub fn find_served(key: ApiKey) -> Option<&'static Served> {
     Some(&SERVED[row])
 }
 
-/// The ApiVersions answer with everything that is served; features are left to the broker.
+/// Builds the ApiVersions response with all supported APIs. The caller adds the features.
 pub fn api_versions_response() -> ApiVersionsResponse {
     let api_keys = SERVED.iter().map(advertise).collect();
     ApiVersionsResponse { api_keys, ..Default::default() }
 }
 
-/// The answer, as a frame, to an ApiVersions request of a version that is not served (KIP-511): a
-/// body of version 0 with UNSUPPORTED_VERSION and the versions of ApiVersions itself. The body of
-/// such a request cannot be read.
+/// Encodes the response to an ApiVersions request of an unsupported version, whose body cannot be
+/// read (KIP-511). It uses version 0, with UNSUPPORTED_VERSION and the versions of ApiVersions.
 pub fn unsupported_api_versions(correlation_id: i32) -> Result<Chunks, EncodeError> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

@@ -15,18 +15,19 @@ use crate::{BatchError, BatchHeader, Codec, Record, TimestampType, compress, dec
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     pub base_offset: i64,
-    /// Kept beyond the last record where compaction removed what followed it.
+    /// Overrides the batch's last offset, to preserve it when compaction removes the last records.
     pub last_offset: Option<i64>,
     pub partition_leader_epoch: i32,
     pub compression: Codec,
-    /// With `LogAppendTime`, the time is the largest timestamp pushed.
+    /// The batch's timestamp type. With `LogAppendTime`, the time is the largest timestamp pushed.
     pub timestamp_type: TimestampType,
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub base_sequence: i32,
     pub is_transactional: bool,
     pub is_control: bool,
-    /// Takes the place of the base timestamp (KIP-534). Set it before the first push.
+    /// The delete horizon, which replaces the base timestamp (KIP-534). Set it before the first
+    /// push.
     pub delete_horizon_ms: Option<i64>,
     /// Overrides the largest timestamp pushed: a compacted batch keeps its own.
     pub max_timestamp: Option<i64>,
@@ -40,7 +41,7 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// An uncompressed batch of no producer in particular, timestamps by its creator.
+    /// Starts an uncompressed batch with no producer id and `CreateTime` timestamps.
     pub fn new(base_offset: i64) -> Self {
         Self {
             base_offset,
@@ -65,8 +66,8 @@ impl BatchBuilder {
         }
     }
 
-    /// A batch that holds some of the records of another, with everything else like it: offsets,
-    /// epoch, producer, sequence, codec.
+    /// Starts a batch with the offsets, epoch, producer, sequence and codec of `header`, to hold a
+    /// subset of that batch's records.
     pub fn like(header: &BatchHeader) -> Result<Self, BatchError> {
         Ok(Self {
             last_offset: Some(header.last_offset()),
@@ -94,7 +95,7 @@ impl BatchBuilder {
         );
     }
 
-    /// Appends a record right after the one before it.
+    /// Appends a record at the next offset.
     pub fn push_next(&mut self, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         let offset = if self.count == 0 { self.base_offset } else { self.last_pushed + 1 };
         self.push_parts(offset, timestamp, key, value, &[]);
@@ -139,9 +140,9 @@ impl BatchBuilder {
         HEADER_BYTES + self.records.len()
     }
 
-    /// Encodes the batch. Fails where offsets or bytes exceed what the format can count.
+    /// Encodes the batch. Fails if an offset delta or the size overflows its field.
     pub fn build(&self) -> Result<Bytes, BatchError> {
-        // Kafka's empty batches hold no compressed stream either.
+        // As in Kafka, leave an empty batch uncompressed.
         let compression = if self.count == 0 { Codec::None } else { self.compression };
         let compressed;
         let records: &[u8] = match compression {
@@ -229,8 +230,7 @@ fn put_nullable(buffer: &mut BytesMut, bytes: Option<&[u8]>) {
     }
 }
 
-/// Zigzag, seven bits a byte. A small number takes the same bytes whether it is declared 32 or 64
-/// bits wide.
+/// Writes a zigzag varint. It serves 32-bit fields too, because their encoding is the same.
 fn put_varlong(buffer: &mut BytesMut, value: i64) {
     let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
     while zigzag >= 0x80 {

@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::BatchError;
 
-/// How the records of a batch are compressed. The numbers are those of the attributes.
+/// The compression codec of a batch. The discriminants are the ids in the batch attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Codec {
     None,
@@ -54,8 +54,8 @@ impl fmt::Display for Codec {
 impl FromStr for Codec {
     type Err = String;
 
-    /// Accepts the values of `compression.type` (topics, where none is `uncompressed`) and of the
-    /// producer's setting of that name (where it is `none`).
+    /// Parses a `compression.type` value. Accepts both `uncompressed` (topics) and `none`
+    /// (producers).
     fn from_str(name: &str) -> Result<Self, String> {
         match name {
             "none" => Ok(Self::None),
@@ -83,7 +83,8 @@ pub fn compress(codec: Codec, records: &[u8]) -> Bytes {
     compressed.expect("compressing from memory to memory does not fail").into()
 }
 
-/// Kafka's Java client reads independent blocks only, and writes blocks of 64 KiB.
+/// Compresses into independent LZ4 blocks of 64 KiB, like Kafka's Java client, which cannot read
+/// linked blocks.
 fn compress_lz4(records: &[u8]) -> io::Result<Vec<u8>> {
     use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
     let info = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
@@ -112,7 +113,8 @@ pub fn decompress(codec: Codec, records: &Bytes, limit_bytes: usize) -> Result<B
     }
 }
 
-/// The outer error is the stream's, the inner one the limit's.
+/// Reads a stream to its end. The outer error is a read failure, and the inner one means that the
+/// output exceeds `limit_bytes`.
 fn read_to_limit(stream: impl Read, limit_bytes: usize) -> io::Result<Result<Bytes, BatchError>> {
     let mut records = Vec::new();
     let limit = u64::try_from(limit_bytes).unwrap_or(u64::MAX);
@@ -123,15 +125,15 @@ fn read_to_limit(stream: impl Read, limit_bytes: usize) -> io::Result<Result<Byt
     })
 }
 
-/// Snappy as the Java library of Xerial frames it: a magic, two versions, then blocks of raw snappy
-/// with their lengths. Some clients send one raw block without the frame: read, never written.
+/// The Snappy framing of the Xerial Java library: a magic, two versions, then length-prefixed raw
+/// blocks. A single unframed block, which some clients send, is read but never written.
 pub(crate) mod xerial {
     use super::*;
 
     pub(crate) const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
     const HEADER_BYTES: usize = MAGIC.len() + 8;
     const BLOCK_BYTES: usize = 32 * 1024;
-    /// A copy of 64 bytes takes 3: no valid block inflates further.
+    /// Snappy's maximum expansion ratio: at best, 3 bytes encode a back-reference of 64.
     pub(crate) const RATIO_MAX: usize = 22;
 
     pub(super) fn compress(records: &[u8]) -> Bytes {

@@ -15,15 +15,15 @@ use crate::{BatchError, Codec};
 
 /// Bytes of a batch header, records excluded.
 pub const HEADER_BYTES: usize = 61;
-/// Bytes before the ones that `batch_length` counts: base offset and the length itself.
+/// The size of the base offset and length fields, which `batch_length` does not include.
 pub const LOG_OVERHEAD_BYTES: usize = 12;
-/// The producer is not idempotent.
+/// The producer id of a batch from a non-idempotent producer.
 pub const NO_PRODUCER_ID: i64 = -1;
-/// Goes with [`NO_PRODUCER_ID`].
+/// The producer epoch of a batch from a non-idempotent producer.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
-/// Goes with [`NO_PRODUCER_ID`].
+/// The base sequence of a batch from a non-idempotent producer.
 pub const NO_SEQUENCE: i32 = -1;
-/// The producer gave no timestamp.
+/// The timestamp of a record whose producer set none.
 pub const NO_TIMESTAMP: i64 = -1;
 /// The leader epoch of a batch that no leader has seen yet.
 pub const NO_PARTITION_LEADER_EPOCH: i32 = -1;
@@ -39,12 +39,12 @@ pub(crate) const TRANSACTIONAL_BIT: i16 = 0x10;
 pub(crate) const CONTROL_BIT: i16 = 0x20;
 pub(crate) const DELETE_HORIZON_BIT: i16 = 0x40;
 
-/// Whose clock the timestamps of a batch are.
+/// Whether the producer or the leader sets a batch's timestamps (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's, one per record.
+    /// The producer sets a timestamp on each record.
     CreateTime,
-    /// The leader's at the time of the append, one for the whole batch.
+    /// The leader sets one timestamp for the whole batch when it appends it.
     LogAppendTime,
 }
 
@@ -54,7 +54,7 @@ pub enum TimestampType {
 pub struct BatchHeader {
     /// Offset of the first record, also when compaction removed that record.
     pub base_offset: i64,
-    /// Bytes that follow the first twelve.
+    /// The size of the batch, excluding the 12 bytes of the base offset and this field.
     pub batch_length: i32,
     /// Epoch of the leader that appended the batch.
     pub partition_leader_epoch: i32,
@@ -63,7 +63,8 @@ pub struct BatchHeader {
     pub attributes: i16,
     /// Last offset minus base offset; survives compaction.
     pub last_offset_delta: i32,
-    /// What the records' timestamps are relative to; the delete horizon where that bit is set.
+    /// The base of the records' timestamp deltas. It is the delete horizon if that attribute is
+    /// set.
     pub base_timestamp: i64,
     pub max_timestamp: i64,
     pub producer_id: i64,
@@ -94,7 +95,7 @@ impl BatchHeader {
         }
     }
 
-    /// Checks magic and length only.
+    /// Parses a header, validating only its magic and length.
     pub fn read(bytes: &[u8]) -> Result<Self, BatchError> {
         if let Some(&magic) = bytes.get(MAGIC_AT) {
             match magic as i8 {
@@ -135,7 +136,7 @@ impl BatchHeader {
         if self.last_offset_delta < 0 {
             return corrupt(format!("last offset delta {}", self.last_offset_delta));
         }
-        // Not `+ 1`: that overflows for the largest delta.
+        // Subtract 1 from the count, because adding 1 to the largest offset delta would overflow.
         if self.records_count < 0 || self.records_count - 1 > self.last_offset_delta {
             return corrupt(format!(
                 "{} records within {} offsets",
@@ -155,12 +156,12 @@ impl BatchHeader {
         self.base_offset + i64::from(self.last_offset_delta)
     }
 
-    /// Offset of whatever follows the batch.
+    /// The offset after the batch's last offset.
     pub fn next_offset(&self) -> i64 {
         self.last_offset() + 1
     }
 
-    /// The codec of the records; the id itself where Kafka defines none.
+    /// The batch's compression codec. Fails if Kafka does not define the codec id.
     pub fn codec(&self) -> Result<Codec, BatchError> {
         Codec::from_id((self.attributes & CODEC_MASK) as u8)
     }
@@ -176,7 +177,7 @@ impl BatchHeader {
         self.attributes & TRANSACTIONAL_BIT != 0
     }
 
-    /// Holds markers written by a broker, not records of a client.
+    /// Whether this is a control batch, which holds markers instead of client records.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL_BIT != 0
     }
@@ -186,7 +187,7 @@ impl BatchHeader {
         (self.attributes & DELETE_HORIZON_BIT != 0).then_some(self.base_timestamp)
     }
 
-    /// From an idempotent or transactional producer.
+    /// Whether the batch is from an idempotent or transactional producer.
     pub fn has_producer_id(&self) -> bool {
         self.producer_id > NO_PRODUCER_ID
     }
@@ -214,7 +215,7 @@ impl BatchHeader {
         Ok(())
     }
 
-    /// What a leader demands of a batch that a producer sent, on top of what [`Self::parse`] checks.
+    /// Runs the checks that a leader applies to a produced batch, beyond those of [`Self::parse`].
     pub fn validate_produced(&self, batch: &[u8]) -> Result<(), BatchError> {
         self.check_crc(batch)?;
         self.codec()?;
@@ -290,29 +291,29 @@ impl Iterator for Batches<'_> {
     }
 }
 
-/// Gives the batch that starts `batch` its place in the log. Outside the CRC.
+/// Sets the base offset of the first batch in `batch`. The CRC does not cover this field.
 pub fn set_base_offset(batch: &mut [u8], base_offset: i64) {
     batch[..8].copy_from_slice(&base_offset.to_be_bytes());
 }
 
-/// Marks the batch that starts `batch` as appended by the leader of that epoch. Outside the CRC.
+/// Sets the leader epoch of the first batch in `batch`. The CRC does not cover this field.
 pub fn set_partition_leader_epoch(batch: &mut [u8], leader_epoch: i32) {
     batch[12..MAGIC_AT].copy_from_slice(&leader_epoch.to_be_bytes());
 }
 
-/// Stamps the one batch in `batch` with the leader's clock and computes its CRC anew.
+/// Sets the log append time of a single batch, and recomputes its CRC.
 pub fn set_log_append_time(batch: &mut [u8], log_append_time_ms: i64) {
     let attributes = i16::from_be_bytes(array(batch, ATTRIBUTES_AT)) | TIMESTAMP_TYPE_BIT;
     batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     set_max_timestamp(batch, log_append_time_ms);
 }
 
-/// The largest timestamp that the header of the one batch in `batch` names.
+/// Reads the max timestamp from the header of a batch.
 pub fn max_timestamp(batch: &[u8]) -> i64 {
     i64::from_be_bytes(array(batch, MAX_TIMESTAMP_AT))
 }
 
-/// Corrects the largest timestamp of the one batch in `batch`, and computes its CRC anew.
+/// Sets the max timestamp of a single batch, and recomputes its CRC.
 pub fn set_max_timestamp(batch: &mut [u8], max_timestamp: i64) {
     batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&max_timestamp.to_be_bytes());
     write_crc(batch);

@@ -25,7 +25,7 @@ impl LegacyHeader {
     /// Bytes that [`Self::parse`] needs.
     pub const BYTES: usize = 17;
 
-    /// `None` if `bytes` cannot be the start of such a message.
+    /// Parses the start of a v0 or v1 message, or returns `None` if `bytes` cannot be one.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let mut fields = bytes.get(8..Self::BYTES)?;
         let size = usize::try_from(fields.get_i32()).ok().filter(|size| *size >= SIZE_MIN)?;

@@ -39,19 +39,20 @@ pub use record::{ControlRecord, Record, RecordIter};
 pub use scan::{RecordSummary, scan_records};
 pub use transaction::{AbortFilter, Marker};
 
-/// Why bytes are not the batches they should be. Variants by what the reader does about it.
+/// Why a record batch cannot be read or accepted. Each variant calls for different handling.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The bytes end inside a batch: wait for more, or ignore the rest (a fetch cuts where it likes).
+    /// The bytes end inside a batch. Wait for more, or ignore it: a fetch may end in a partial
+    /// batch.
     #[error("a batch at byte {at} needs {needs} bytes, but only {has} are available")]
     Incomplete { at: usize, needs: usize, has: usize },
     /// Written in message format v0 or v1. `UNSUPPORTED_FOR_MESSAGE_FORMAT`.
     #[error("message format v{0} is not supported; clients must send record batches (v2)")]
     UnsupportedFormat(i8),
-    /// The bytes are damaged: whoever sent them should send them again. `CORRUPT_MESSAGE`.
+    /// The batch is corrupt, and the sender should retry (`CORRUPT_MESSAGE`).
     #[error("corrupt record batch: {0}")]
     Corrupt(String),
-    /// Undamaged, but not allowed: sending it again does not help. `INVALID_RECORD`.
+    /// The batch is intact but invalid, so a retry does not help (`INVALID_RECORD`).
     #[error("invalid record batch: {0}")]
     Invalid(String),
     /// The CRC matches, but consumers could not decompress the records. Kafka responds with

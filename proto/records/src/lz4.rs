@@ -12,7 +12,7 @@ use twox_hash::XxHash32;
 
 const MAGIC: u32 = 0x184d_2204;
 const VERSION_1: u8 = 0x40;
-/// The version, a reserved bit and the dictionary flag.
+/// The mask of the frame flags that must have fixed values: version, reserved bit and dictionary.
 const FIXED_FLAGS: u8 = 0xc3;
 const INDEPENDENT_BLOCKS: u8 = 0x20;
 const BLOCK_CHECKSUMS: u8 = 0x10;
@@ -25,7 +25,7 @@ pub(crate) struct Frame<'a> {
     rest: &'a [u8],
     flags: u8,
     pub(crate) block_bytes_max: usize,
-    /// 0 if unknown.
+    /// The decompressed size that the frame header declares, or 0 if unknown.
     declared_bytes: u64,
     content_bytes: u64,
     content_hash: XxHash32,
@@ -72,7 +72,7 @@ impl<'a> Frame<'a> {
             output[..length].copy_from_slice(block);
             length
         };
-        // Some decoders take an empty block for the end of the frame.
+        // Reject an empty block, which some decoders mistake for the end of the frame.
         ensure(written > 0, "an empty block")?;
         self.content_bytes += written as u64;
         if self.flags & CONTENT_CHECKSUM != 0 {

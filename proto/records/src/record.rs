@@ -1,4 +1,4 @@
-//! Opening a batch: its records, one by one, as slices of one buffer.
+//! Decodes the records of a batch one by one, as slices of a shared buffer.
 
 use bytes::{Buf, Bytes};
 
@@ -12,14 +12,14 @@ pub struct Record {
     /// Milliseconds since 1970; -1 where the producer gave none.
     pub timestamp: i64,
     pub key: Option<Bytes>,
-    /// `None` is a tombstone: compaction removes the key.
+    /// The record's value. `None` is a tombstone, for which compaction removes the key.
     pub value: Option<Bytes>,
-    /// In the producer's order; a key may occur more than once.
+    /// The record's headers, in the producer's order. A key may occur more than once.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// Iterates the records of one batch. Ends after an error; a batch whose records do not fill it
-/// exactly is one.
+/// Iterates over the records of one batch, and stops after an error. It is an error if the records
+/// do not fill the batch exactly.
 #[derive(Clone, Debug)]
 pub struct RecordIter {
     header: BatchHeader,
@@ -90,7 +90,7 @@ impl Iterator for RecordIter {
     }
 }
 
-/// What the record of a control batch says (KIP-98).
+/// The decoded record of a control batch (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlRecord {
     /// The transaction of the batch's producer was aborted.
@@ -127,7 +127,7 @@ impl ControlRecord {
 
 fn read_headers(body: &mut Bytes) -> Result<Vec<(Bytes, Option<Bytes>)>, BatchError> {
     let count = read_varint(body)?;
-    // Each takes at least the two bytes of its lengths.
+    // Bound the header count by the bytes left: each header takes at least two, for its lengths.
     let count = usize::try_from(count)
         .ok()
         .filter(|count| *count <= body.len() / 2)

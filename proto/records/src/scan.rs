@@ -43,7 +43,8 @@ pub fn scan_records(
     }
 }
 
-/// An error is either the source's own or wraps a [`BatchError::Invalid`].
+/// Calls `visit` for each record in `source`. An error either comes from `source`, or wraps a
+/// [`BatchError::Invalid`].
 fn scan(
     header: &BatchHeader,
     source: impl BufRead,
@@ -73,8 +74,8 @@ fn scan(
     }
 }
 
-/// The first record of `bytes` and what follows it, if it is complete, valid and has only short
-/// varints. [`Reader`] takes every other record, and explains the errors.
+/// The fast path: parses the first record and returns it with the remaining bytes, if it is
+/// complete, valid and has only short varints. [`Reader`] handles other records and reports errors.
 #[inline(always)]
 fn ordinary_record(
     mut bytes: &[u8],
@@ -95,7 +96,7 @@ fn ordinary_record(
     fields.is_empty().then_some((RecordSummary { index, offset_delta, timestamp, has_key }, rest))
 }
 
-/// Returns false for null.
+/// Skips a length-prefixed field. Returns false if it is null.
 #[inline(always)]
 fn skip_field(bytes: &mut &[u8]) -> Option<bool> {
     let Ok(length) = usize::try_from(short_varint(bytes)?) else { return Some(false) };
@@ -119,7 +120,7 @@ fn short_varint(bytes: &mut &[u8]) -> Option<i32> {
 
 struct Reader<R> {
     source: R,
-    /// The current record.
+    /// The index of the current record in the batch.
     index: i32,
     /// Unread bytes of the current record.
     remaining: usize,
@@ -149,7 +150,7 @@ impl<R: BufRead> Reader<R> {
         usize::try_from(self.zigzag(32)?).map_err(|_| invalid(self.index, if_negative))
     }
 
-    /// Returns false for null.
+    /// Skips a nullable, length-prefixed field. Returns false if it is null.
     fn skip_nullable(&mut self) -> io::Result<bool> {
         match usize::try_from(self.zigzag(32)?) {
             Ok(length) => self.skip(length).map(|()| true),

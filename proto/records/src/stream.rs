@@ -12,7 +12,7 @@ use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name}
 use crate::compression::xerial;
 use crate::{BatchError, Codec, lz4};
 
-/// Output of one step of gzip or zstd. Also the largest zstd block.
+/// The output size of one gzip or zstd decompression step. It equals the largest zstd block.
 const CHUNK_BYTES: usize = 128 << 10;
 /// A buffer or zstd context that has grown larger is freed after the batch.
 const RETAINED_BYTES_MAX: usize = 9 << 20;
@@ -32,7 +32,7 @@ struct Contexts {
 pub(crate) struct Stream<'a> {
     decoder: Decoder<'a>,
     buffer: &'a mut Vec<u8>,
-    /// The unread part of the buffer.
+    /// Where the unread part of the buffer starts.
     start: usize,
     end: usize,
     budget_bytes: &'a mut usize,

@@ -17,7 +17,8 @@ pub struct Marker {
     pub producer_epoch: i16,
     pub coordinator_epoch: i32,
     pub commit: bool,
-    /// Selects the leader's checks. It is not stored.
+    /// The transaction protocol version, which selects how the leader validates the marker. It is
+    /// not written to the log.
     pub transaction_version: i8,
 }
 
@@ -52,21 +53,22 @@ impl ControlRecord {
 /// Recognizes the aborted batches in one partition of a Fetch response.
 #[derive(Debug, Default)]
 pub struct AbortFilter {
-    /// Transactions that have not been reached, the next one last.
+    /// The aborted transactions that start at later offsets, with the next one last.
     upcoming: Vec<(i64, i64)>,
     /// Producers whose current transaction is aborted.
     current: BTreeSet<i64>,
 }
 
 impl AbortFilter {
-    /// Takes the producer id and first offset of each aborted transaction.
+    /// Creates a filter from the producer id and first offset of each aborted transaction.
     pub fn new(aborted: impl IntoIterator<Item = (i64, i64)>) -> Self {
         let mut upcoming: Vec<_> = aborted.into_iter().collect();
         upcoming.sort_unstable_by_key(|(_, first_offset)| Reverse(*first_offset));
         Self { upcoming, current: BTreeSet::new() }
     }
 
-    /// Must see every batch in order, including control batches, for which it returns false.
+    /// Whether a batch belongs to an aborted transaction. Call it for every batch in order,
+    /// including control batches, for which it returns false.
     pub fn is_aborted(&mut self, header: &BatchHeader, batch: &Bytes) -> bool {
         while let Some((producer_id, _)) = self.upcoming.pop_if(|it| it.1 <= header.last_offset()) {
             self.current.insert(producer_id);

@@ -1,5 +1,5 @@
-//! Record batches: what is built is read again, what is damaged is refused, and nothing that a
-//! client can send makes a reader panic or inflate beyond its limit.
+//! Tests that record batches round-trip, that corrupt ones are rejected, and that no client input
+//! makes a reader panic or decompress beyond its limit.
 
 use bytes::{Bytes, BytesMut};
 use proptest::collection::vec;
@@ -174,7 +174,7 @@ fn a_bomb_does_not_inflate_beyond_the_limit() {
 
 #[test]
 fn a_snappy_block_that_declares_gigabytes_is_refused_before_it_is_believed() {
-    // A length of 2^32 - 1, then nothing that could fill it.
+    // A block that declares a length of 2^32 - 1, without the data to fill it.
     let lie = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0x00, 0x00]);
     assert!(matches!(decompress(Codec::Snappy, &lie, usize::MAX), Err(BatchError::Corrupt(_))));
 }
@@ -185,7 +185,8 @@ fn raw_snappy_is_read_too() {
     assert_eq!(decompress(Codec::Snappy, &raw, 100), Ok(Bytes::from_static(b"hello hello hello")));
 }
 
-/// The raw block out of the frame that `compress` makes: magic and versions, then its length.
+/// Compresses to a raw Snappy block, by stripping the magic, versions and length of the Xerial
+/// frame.
 fn snap_raw(bytes: &[u8]) -> Bytes {
     compress(Codec::Snappy, bytes).slice(16 + 4..)
 }
@@ -253,7 +254,7 @@ fn sequence_numbers_wrap_to_zero() {
 
 #[test]
 fn transaction_markers_are_recognised() {
-    // Version 0, type 1; version 0, coordinator epoch 7.
+    // A commit marker. The key is version 0, type 1. The value is version 0, coordinator epoch 7.
     let mut builder = BatchBuilder::new(0);
     (builder.is_control, builder.is_transactional) = (true, true);
     builder.push_next(0, Some(&[0, 0, 0, 1]), Some(&[0, 0, 0, 0, 0, 7]));

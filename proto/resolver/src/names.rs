@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// A lookup that takes longer is not awaited if the name has known addresses.
 const SLOW_LOOKUP: Duration = Duration::from_millis(20);
-/// Bounds both the table and the number of lookup threads.
+/// The maximum number of cached host names, which also bounds the number of lookup threads.
 const NAMES_MAX: usize = 1024;
 
 type Addresses = Vec<SocketAddr>;
@@ -41,8 +41,8 @@ impl Names {
         Self { lookup: Arc::new(lookup), names: Mutex::default() }
     }
 
-    /// The addresses for one connection attempt. The preferred IP version stays in front, because
-    /// the other one usually leads to the same servers.
+    /// Resolves a host, and rotates its addresses on each connection attempt. The preferred IP
+    /// version stays in front, because the other one usually leads to the same servers.
     pub(crate) async fn resolve_rotated(&self, host: &str, port: u16) -> io::Result<Addresses> {
         let mut addresses = self.resolve(host).await?;
         let mut attempt = 0;
@@ -53,7 +53,7 @@ impl Names {
                 false
             });
         }
-        // Sorted, because a DNS server's own rotation could cancel this one.
+        // Sort before rotating, because the DNS server's own rotation could cancel ours out.
         let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
         addresses.sort_by_key(|it| (it.is_ipv4() != prefers_ipv4, *it));
         addresses.dedup();
@@ -84,7 +84,7 @@ impl Names {
     pub(crate) fn prefetch(&self, host: &str) {
         let is_known = self.lock().get(host).is_some_and(|it| !it.borrow().addresses.is_empty());
         if !is_known {
-            // A connection to this name reports the error.
+            // Ignore an error here. A later connection to this host reports it.
             self.start(host).ok();
         }
     }

@@ -87,7 +87,8 @@ fn message(error: ErrorCode) -> Option<Str> {
     Some(Str::from_static(error.message()))
 }
 
-/// The rule of a request that needs one permission, and whose response has a top-level error code.
+/// Implements [`Access`] for a request that needs one permission, and whose response has a
+/// top-level error code.
 macro_rules! requires {
     ($request:ty, |$it:pat_param, $gate:ident| $check:expr $(, $message:ident)?) => {
         impl Access for $request {
@@ -112,7 +113,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    /// `None` if no ACLs apply to the caller.
+    /// Creates the authorization gate for a request, or `None` if no ACLs apply to the caller.
     pub(super) fn new(context: &Context) -> Option<Self> {
         context
             .authorizer()

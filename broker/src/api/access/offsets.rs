@@ -107,7 +107,7 @@ fn fetch_one_group(request: &mut OffsetFetchRequest, gate: &Gate) -> Verdict<Off
         },
     );
     if let Err(error) = group {
-        // Version 1 has no top-level error code.
+        // Version 1 has no top-level error code, so report the denial on each partition.
         let topics = if gate.context.version < 2 { denied } else { Vec::new() };
         return Err(OffsetFetchResponse { topics, error_code: error.code(), ..Default::default() });
     }

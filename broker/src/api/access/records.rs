@@ -14,7 +14,8 @@ impl Access for ProduceRequest {
             &mut self.topic_data,
             |topic| transaction.and_then(|()| gate.topic_or_id(Write, &topic.name, topic.topic_id)),
             |topic, error| {
-                // Clients retry after UNKNOWN_TOPIC_ID.
+                // Remember the rejected batches, because clients resend them after
+                // UNKNOWN_TOPIC_ID.
                 topic_rejected(&gate.context, topic, error);
                 produce::TopicProduceResponse {
                     name: topic.name.clone(),

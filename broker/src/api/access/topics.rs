@@ -34,12 +34,13 @@ impl Access for MetadataRequest {
         };
         let denied = remove_denied(topics, check, |topic, error| MetadataResponseTopic {
             error_code: error.code(),
-            // The name may be null only from version 12.
+            // Before version 12 the name cannot be null, so send an empty one.
             name: topic.name.clone().or_else(|| (gate.context.version < 12).then(Default::default)),
             topic_id: topic.topic_id,
             ..Default::default()
         });
-        // In version 0, the handler treats an empty list as a request for all topics.
+        // Remember if all topics were denied: in version 0, the handler treats the empty list that
+        // remains as a request for all topics.
         let all_denied = topics.is_empty() && !denied.is_empty();
         let topic_operations = self.include_topic_authorized_operations;
         let cluster_operations = self.include_cluster_authorized_operations;

@@ -10,7 +10,7 @@ use crate::api::Context;
 use crate::api::access::Gate;
 use crate::api::produce_order::TOPIC_NAME_BYTES_MAX;
 
-/// Removes these topics from the request, and returns their responses.
+/// Removes topics with overlong names from the request, and returns their error responses.
 pub(super) fn reject(context: &Context, request: &mut FetchRequest) -> Vec<FetchableTopicResponse> {
     request.forgotten_topics_data.retain(|it| it.topic.len() <= TOPIC_NAME_BYTES_MAX);
     let mut responses = Vec::new();

@@ -92,7 +92,7 @@ impl Fetchers {
                 })
                 .clone()
         };
-        // A fetcher ends only with the process.
+        // Ignore the result: a fetcher runs until the process ends.
         sender.send(changes).await.ok();
     }
 }

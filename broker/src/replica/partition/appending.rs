@@ -114,7 +114,7 @@ impl Partition {
         Ok(Some(completion))
     }
 
-    /// See [`Log::start_verification`].
+    /// Starts verifying a transactional write (KIP-890). See [`Log::start_verification`].
     pub fn start_verification(
         &self,
         write: &TransactionalWrite,

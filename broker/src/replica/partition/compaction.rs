@@ -26,8 +26,8 @@ impl Partition {
             }
             replaced.map(|()| log.directory().to_owned())
         });
-        // Sync before a later segment loses a tombstone whose values this one has lost, and before
-        // other replicas learn how far this one has compacted.
+        // Make the swap durable now, before compaction removes the tombstones for the values that
+        // it just dropped, and before other replicas learn how far this one has compacted.
         Ok(partition_log::sync_directory(&replaced.ok_or(CleanError::Superseded)??)?)
     }
 
@@ -73,7 +73,8 @@ impl Partition {
         }
         state.copied_past_purge = state.copied_past_purge.min(leader_purged);
         if own.end_offset < purged.max(leader_purged) {
-            // The records to come lack what the leader lacks.
+            // Adopt the offset below which the leader has removed tombstones and markers, because
+            // the records fetched from it will lack them too.
             let purged = purged.min(own.end_offset).max(leader_purged);
             let log = state.log.as_mut().ok_or_else(gone)?;
             let stored = self.disks.wait(|| log.set_purged_offset(purged));

@@ -12,9 +12,9 @@ use crate::replica::ReplicaError;
 
 #[derive(Default)]
 pub(super) struct Corruption {
-    /// The base offsets of the segments that must be searched.
+    /// The base offsets of the segments that must be scanned for corruption.
     suspects: BTreeSet<i64>,
-    /// What the last search of a segment has found, by its base offset. No entry is empty.
+    /// The corrupt ranges from each segment's last scan, by base offset. No entry is empty.
     found: BTreeMap<i64, Vec<CorruptRange>>,
     /// Whether the last repair has failed, and no other replica is expected to serve the records.
     is_unrepairable: bool,
@@ -25,7 +25,8 @@ pub(super) struct Corruption {
 }
 
 impl Corruption {
-    /// Suspects the segments in which recovery may have skipped batches.
+    /// Creates the state for a log, with a scan due for segments where recovery may have skipped
+    /// batches.
     pub(super) fn of(log: &Log) -> Self {
         let suspects = log.first_corrupt_offset().into_iter().flat_map(|it| log.segments_from(it));
         Self { suspects: suspects.collect(), ..Self::default() }
@@ -35,7 +36,7 @@ impl Corruption {
         !self.suspects.is_empty() || !self.found.is_empty()
     }
 
-    /// The ranges that still describe the log.
+    /// The known corrupt ranges that still exist in the log.
     pub(super) fn ranges<'a>(&'a self, log: &'a Log) -> impl Iterator<Item = &'a CorruptRange> {
         self.found.values().flatten().filter(|range| log.has_range(range))
     }
@@ -101,7 +102,7 @@ impl Partition {
         }
     }
 
-    /// Has the segment that contains `offset` searched for corruption.
+    /// Schedules a corruption scan of the segment that contains `offset`.
     pub fn suspect(&self, offset: i64) {
         self.suspect_locked(&mut self.lock_quietly(), offset);
     }
@@ -139,7 +140,7 @@ impl Partition {
         self.lock_quietly().corruption.suspects.remove(&segment);
     }
 
-    /// Plans a search of the segment at `offset`, up to the offset that `limit` selects.
+    /// Plans a corruption scan of the segment at `offset`, up to the offset that `limit` selects.
     pub fn plan_check(
         &self,
         offset: i64,
@@ -148,14 +149,14 @@ impl Partition {
         Ok(self.read_log(|log, _| log.plan_check(offset, limit(log))).transpose()?.flatten())
     }
 
-    /// Records what a search has found. Returns how many ranges were not known before.
+    /// Records the result of a corruption scan. Returns the number of newly found corrupt ranges.
     pub fn checked(&self, check: SegmentCheck) -> usize {
         let State { log: Some(log), corruption, .. } = &mut *self.lock_quietly() else { return 0 };
         let (segment, ranges) = (check.offsets.start, check.into_ranges());
         let Some(first) = ranges.first() else { return 0 };
         self.disks.corruption_found().notify_one();
         if !log.has_range(first) {
-            // The segment has changed during the search, which may have misread it.
+            // Scan the segment again: it changed during the scan, so the result may be wrong.
             corruption.suspects.insert(segment);
             return 0;
         }
@@ -191,7 +192,8 @@ impl Partition {
             corruption.is_unrepairable = is_final;
             return false;
         };
-        // The next leader does not need records that were never committed.
+        // Resigning helps if another replica may have the records, or if they were never committed,
+        // so that the next leader does not need them.
         let may_help =
             leader.has_successor() && (!is_final || range.offsets.end > replica.high_watermark());
         corruption.is_unrepairable = !may_help;

@@ -86,7 +86,8 @@ impl Partition {
         match &synced {
             Ok(()) => plan.iter().for_each(|plan| log.flushed(plan)),
             Err(error) if error.is_out_of_descriptors() => self.disks.report(error),
-            // The kernel may have dropped the data, and a second sync would succeed without them.
+            // Fail the log instead of retrying: the kernel may have dropped the dirty pages, and a
+            // second sync would succeed without them.
             Err(error) => {
                 log.failed();
                 self.disks.fail(error);

@@ -177,7 +177,7 @@ impl Partition {
         let end_offset = log.log_end_offset();
         let truncated = self.disks.wait(|| log.truncate_to(offset, reason));
         self.record_truncation(end_offset, log.log_end_offset(), reason);
-        // Records may be gone even if a later step has failed.
+        // Update the log end offset even after an error, because records may be gone already.
         state.replica.truncated(log.log_end_offset());
         state.record_high_watermark(&self.disks);
         truncated.map(drop).map_err(|error| change_failed(&self.disks, error))
@@ -204,7 +204,7 @@ impl Partition {
         let end_offset = log.log_end_offset();
         let restarted = log.truncate_fully_and_start_at(offset, reason);
         self.record_truncation(end_offset, log.log_end_offset(), reason);
-        // Records may be gone even if the truncation has failed.
+        // Update the log end offset even after an error, because records may be gone already.
         replica.truncated(log.log_end_offset());
         restarted.map_err(|error| change_failed(&self.disks, error))?;
         replica.restarted_at(offset);

@@ -44,8 +44,8 @@ pub struct Partition {
     /// The offsets of this replica that were last passed to the checkpoint files.
     checkpointed: Mutex<Option<CheckpointOffsets>>,
     idle: IdleFlags,
-    /// Held by the cleaner, by a repair, and by a move to another log directory, which needs
-    /// segments that only grow.
+    /// Serializes compaction, repairs, and moves to another log directory. A move needs segments
+    /// that only grow.
     pub(crate) rewriting: tokio::sync::Mutex<()>,
     /// Held while files are synced by path, and while a move changes their paths.
     pub(crate) syncing: tokio::sync::Mutex<()>,
@@ -217,7 +217,8 @@ impl Partition {
             Applied::Leading => {
                 log.assign_leader_epoch(partition.leader_epoch, log.log_end_offset());
                 *halt = None;
-                // After an unclean election, a partial copy of the log is all that there is.
+                // Cap the offset below which tombstones were removed at the log end: after an
+                // unclean election, a partly replicated log may become the leader's.
                 let purged = log.compaction_offsets().purged.min(log.log_end_offset());
                 if let Err(error) = log.set_hold(None).and_then(|()| log.set_purged_offset(purged))
                 {
@@ -313,7 +314,7 @@ impl Partition {
         self.lock_quietly().offsets().ok_or_else(gone)
     }
 
-    /// `None` once the replica was deleted or its disk failed.
+    /// The replica's current metrics, or `None` once it was deleted or its disk failed.
     pub fn measure(&self) -> Option<Measured> {
         let state = self.lock_quietly();
         let (log, offsets) = (state.log.as_ref()?, state.offsets()?);
@@ -346,7 +347,7 @@ impl Partition {
     /// leader epoch.
     pub fn has_current_high_watermark(&self) -> bool {
         let replica = &self.lock_quietly().replica;
-        // A follower rejects the request anyway, with NOT_LEADER_OR_FOLLOWER.
+        // Return true on a follower, which rejects the request anyway with NOT_LEADER_OR_FOLLOWER.
         replica
             .leader(-1)
             .map_or(true, |it| it.has_current_high_watermark(replica.high_watermark()))

@@ -122,7 +122,8 @@ impl Partition {
                 .filter(|it| it.may_have_gaps())
                 .map(|it| it.compaction_offsets().purged);
             let leader = state.replica.leader(-1)?;
-            // Its position would be ignored, and an idle fetch session does not report it again.
+            // Reject a follower that is marked offline. Its fetch offset would be ignored, and an
+            // idle fetch session would not report it again.
             if leader.is_offline(id) {
                 return Err(ReplicaError::NotLeader);
             }
@@ -147,7 +148,7 @@ impl Partition {
         Ok(fetched)
     }
 
-    /// See [`replica_state::Replica::read_replica`].
+    /// Selects a consumer's preferred read replica. See [`replica_state::Replica::read_replica`].
     pub fn read_replica(
         &self,
         consumer: u64,

@@ -16,11 +16,11 @@ use crate::replica::{Disks, ReplicaError};
 pub(super) type Producer = (Arc<Completion>, usize);
 
 pub(super) struct State {
-    /// `None` once the replica was deleted or its disk failed.
+    /// The replica's log, or `None` once the replica was deleted or its disk failed.
     pub(super) log: Option<Log>,
     pub(super) replica: Replica<Producer, Arc<Signal>>,
     pub(super) guard: TruncationGuard,
-    /// Set while this follower must not fetch.
+    /// Set while this follower has stopped fetching to avoid truncating possibly committed records.
     pub(super) halt: Option<Halt>,
     pub(super) slot: Option<HighWatermarkSlot>,
     /// Whether the partition has other replicas. If not, the high watermark is not written to
@@ -29,7 +29,8 @@ pub(super) struct State {
     /// Whether the partition awaits its election after a metadata recovery. The topic configuration
     /// may be outdated until then, so retention and compaction are suspended.
     pub(super) awaits_log_ends: bool,
-    /// The lowest purged offset of the leaders from which this process has copied the whole log.
+    /// The offset below which leaders had already removed tombstones when this process replicated
+    /// the log from empty. With several leaders, it is the lowest such offset.
     pub(super) copied_past_purge: i64,
     pub(super) corruption: Corruption,
     /// Whether this replica is queued in the flusher or being synced.
@@ -102,7 +103,7 @@ impl State {
         }
     }
 
-    /// `None` once the log is gone.
+    /// The replica's current offsets, or `None` once the log is gone.
     pub(super) fn offsets(&self) -> Option<Offsets> {
         let log = self.log.as_ref()?;
         Some(Offsets {
@@ -133,8 +134,8 @@ impl State {
     ) -> Result<LeaderAppended, ReplicaError> {
         let leader_epoch = self.replica.may_append(acks_all)?;
         let log = self.log.as_mut().ok_or_else(gone)?;
-        // On a full disk a small batch may still fit after a larger one was rejected, which would
-        // reorder the producer's records.
+        // Reject all appends on a full disk. A small batch may still fit after a larger one was
+        // rejected, which would reorder the producer's records.
         if !disks.is_writable(log.directory()) {
             return Err(unwritable());
         }

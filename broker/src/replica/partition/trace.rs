@@ -6,12 +6,13 @@ use replica_state::Role;
 
 use super::Partition;
 
-/// The events that a leader has yet to record. It exists only until they have happened.
+/// Tracks the first append and commit after a leader or ISR change, for the flight recorder. It is
+/// dropped once both have happened.
 pub(super) struct Trace {
     partition: PartitionId,
-    /// The high watermark that acknowledges a record from before the change.
+    /// The high watermark that commits the first record left pending at the leader or ISR change.
     waiting_offset: Option<i64>,
-    /// The end offset of the first batch after the change.
+    /// The end offset of the first batch appended after the leader or ISR change.
     appended_offset: Option<i64>,
 }
 
@@ -24,7 +25,8 @@ impl Trace {
         }
     }
 
-    /// Takes the current high watermark. Returns whether the trace is complete.
+    /// Records an event if the high watermark `offset` commits a traced record. Returns whether the
+    /// trace is complete.
     #[cold]
     pub(super) fn advanced(&mut self, offset: i64) -> bool {
         let is_complete = self.appended_offset.is_some_and(|it| it <= offset);
@@ -40,7 +42,8 @@ impl Partition {
         PartitionId { topic: self.id.topic.clone(), index: self.id.partition }
     }
 
-    /// Call it before a change is applied that may let blocked writes through.
+    /// Starts tracing the next append and commit. Call it before applying a leader or ISR change
+    /// that may unblock writes.
     pub(crate) fn begin_trace(&self) {
         let mut state = self.lock_quietly();
         let next = state.replica.high_watermark() + 1;
@@ -63,7 +66,8 @@ impl Partition {
         }
     }
 
-    /// `None` if the log is gone or locked. The lock may be held for as long as a disk hangs.
+    /// The replica's role and offsets, or `None` if the log is gone or locked. It does not wait for
+    /// the lock, which may be held for as long as a disk hangs.
     pub fn sample(&self) -> Option<ReplicaSample> {
         let state = self.state.try_lock().ok()?;
         Some(ReplicaSample {

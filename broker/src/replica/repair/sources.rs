@@ -24,7 +24,7 @@ const FETCH_BYTES: usize = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a broker has not supplied a copy.
+/// Why a broker did not supply intact batches for a corrupt range.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SourceError {
     #[error("it is unreachable")]
@@ -158,7 +158,7 @@ impl Sources<'_> {
         (topic_id, partition): ReplicaKey,
         fetch_offset: i64,
     ) -> Result<RangeCopy, SourceError> {
-        // After an error, the entry stays empty.
+        // Take the connection out. After an error it is not put back, so the broker is not retried.
         let mut connection = match self.connections.insert(broker, None) {
             Some(known) => known.ok_or(SourceError::Unreachable)?,
             None => {

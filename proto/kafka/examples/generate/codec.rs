@@ -7,7 +7,7 @@ use crate::rust::{Condition, Context, line, mentions, rust_field};
 use crate::schema::{Field, Kind, Struct, Type, Versions};
 
 impl Context<'_> {
-    /// The `decode` and `encode` of a struct.
+    /// Generates the `decode` and `encode` methods of a struct.
     pub(crate) fn codec(&self, out: &mut String, each: &Struct) {
         let name = self.rust_name(&each.name);
         let top = each.name == self.message.name;
@@ -161,7 +161,7 @@ impl Context<'_> {
         let mut tagged: Vec<_> = each.fields.iter().filter(|field| field.tag.is_some()).collect();
         tagged.sort_by_key(|field| field.tag);
         for field in &tagged {
-            // A tagged field that the version lacks is refused like any other.
+            // As for other fields, reject a non-default value in a version that lacks the field.
             if let Condition::If { no, .. } = self.field_condition(field)
                 && !field.ignorable
             {
@@ -205,7 +205,8 @@ impl Context<'_> {
         };
     }
 
-    /// What happens to a field that the version lacks; none when it is silently dropped.
+    /// Generates the check that rejects a non-default value in a version that lacks the field.
+    /// `None` if the field is ignorable.
     fn refusal(&self, each: &Struct, field: &Field) -> Option<String> {
         let value = self.is_not_default(field);
         (!field.ignorable).then(|| format!("if {value} {{ {} }}", refuse(each, field)))
@@ -235,7 +236,8 @@ impl Context<'_> {
         }
     }
 
-    /// Reads a value; `nullable` gives an `Option`, `wrap` makes one of a value that is not null.
+    /// Generates the expression that decodes a value. It yields an `Option` if `nullable`, and
+    /// `wrap` puts a non-null value into `Some`.
     fn read_value(&self, kind: &Type, nullable: bool, wrap: bool, versions: Versions) -> String {
         let prefix = if nullable { "nullable_" } else { "" };
         let value = match kind {
@@ -254,7 +256,8 @@ impl Context<'_> {
                 let size = self.size_min(element, versions).max(1);
                 let read = match element.as_ref() {
                     Type::Struct(name) => format!("{}::decode", self.rust_name(name)),
-                    // Only a string's form depends on the version.
+                    // Among primitive elements, only strings are encoded differently in flexible
+                    // versions.
                     Type::String => match self.range_condition(self.message.flexible) {
                         Condition::If { yes: condition, .. } => {
                             format!("|d, version| d.string({condition})")

@@ -22,7 +22,7 @@ macro_rules! line {
 
 pub(crate) use line;
 
-/// The generated files: name and content, formatted.
+/// Generates the message modules, and returns each file's name and formatted content.
 pub(crate) fn generate(files: &[File]) -> Vec<(String, String)> {
     let mut outputs: Vec<_> =
         files.iter().map(|file| (format!("{}.rs", file.name), file_text(file))).collect();
@@ -33,7 +33,8 @@ pub(crate) fn generate(files: &[File]) -> Vec<(String, String)> {
     outputs
 }
 
-/// The folder of this package. It is asked for at run time: clones that share a target folder may run the same binary.
+/// The directory of this package. It is looked up at run time, because checkouts that share a
+/// target directory may run the same binary.
 pub(crate) fn package_folder() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs this program").into()
 }
@@ -135,7 +136,7 @@ fn file_text(file: &File) -> String {
     out + &body
 }
 
-/// Nested names of a response that its request uses for something else.
+/// The struct names that both a response and its request define.
 fn clashes(file: &File, message: &Message) -> BTreeSet<String> {
     if message.kind != Kind::Response {
         return BTreeSet::new();
@@ -147,11 +148,11 @@ fn clashes(file: &File, message: &Message) -> BTreeSet<String> {
     names(request).intersection(&names(message)).cloned().collect()
 }
 
-/// The struct at hand and what surrounds it.
+/// The context for generating one struct of a message.
 pub(crate) struct Context<'a> {
     pub(crate) message: &'a Message,
     clashes: &'a BTreeSet<String>,
-    /// The versions of the message that can hold the struct at hand.
+    /// The message versions in which the struct being generated can occur.
     pub(crate) known: Versions,
 }
 
@@ -218,7 +219,7 @@ impl Context<'_> {
         doc
     }
 
-    /// The test whether a field holds something else than its default.
+    /// Generates the expression that tests whether a field differs from its default.
     pub(crate) fn is_not_default(&self, field: &Field) -> String {
         let place = format!("self.{}", rust_field(&field.name));
         if self.is_optional(field) {
@@ -340,7 +341,7 @@ impl Context<'_> {
         self.range_condition(field.versions)
     }
 
-    /// As above, given that the version is flexible.
+    /// The version condition under which a field is present, given that the version is flexible.
     pub(crate) fn field_condition_where_flexible(&self, field: &Field) -> Condition {
         condition(field.versions, self.known.intersect(self.message.flexible))
     }
@@ -355,14 +356,14 @@ impl Context<'_> {
     }
 }
 
-/// Whether a version is in a range; a test carries its opposite.
+/// A version check in generated code: always true, never true, or an expression and its negation.
 pub(crate) enum Condition {
     Always,
     Never,
     If { yes: String, no: String },
 }
 
-/// The test for `wanted`, given that the version is in `known`.
+/// Builds the check that a version is in `wanted`, given that it is in `known`.
 fn condition(wanted: Versions, known: Versions) -> Condition {
     let both = wanted.intersect(known);
     let Versions { min, max } = both;
@@ -395,7 +396,7 @@ pub(crate) fn mentions(body: &str, word: &str) -> bool {
     body.split(|c: char| !c.is_alphanumeric() && c != '_').any(|each| each == word)
 }
 
-/// `TransactionalId` as `transactional_id`.
+/// Converts a schema field name to snake case, such as `TransactionalId` to `transactional_id`.
 pub(crate) fn rust_field(name: &str) -> String {
     let mut out = String::new();
     let mut previous = '_';

@@ -37,12 +37,12 @@ impl Versions {
     }
 }
 
-/// What a message is for, the first word of its line.
+/// The kind of a message, given by the first word of its declaration in the schema file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Request,
     Response,
-    /// Stored or embedded somewhere, not sent by itself.
+    /// A structure that is stored in a record or embedded in another message.
     Data,
 }
 
@@ -85,7 +85,7 @@ impl Type {
         }
     }
 
-    /// The struct that this type is or has as elements.
+    /// The name of this type's struct, or of its elements' struct if it is an array.
     pub(crate) fn struct_name(&self) -> Option<&str> {
         match self {
             Self::Struct(name) => Some(name),
@@ -158,7 +158,7 @@ pub(crate) struct File {
     pub(crate) messages: Vec<Message>,
 }
 
-/// All schema files of a folder, by name.
+/// Parses all schema files in a directory, sorted by name.
 pub(crate) fn read_folder(folder: &Path) -> Vec<File> {
     let entries = std::fs::read_dir(folder)
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", folder.display()));
@@ -200,7 +200,7 @@ fn parse(text: &str) -> Vec<Message> {
         message.structs[open[depth - 1]].fields.push(field);
     }
     for message in &mut messages {
-        // Drops the empty structs of fields whose struct stands elsewhere.
+        // Drop the empty placeholders for structs whose fields are defined elsewhere.
         message.structs.retain(|each| !each.fields.is_empty() || each.name == message.name);
     }
     messages

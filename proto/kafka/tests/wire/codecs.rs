@@ -6,7 +6,7 @@ use kafka::{Data, DecodeError, Decoder, EncodeError, Encoder, Message};
 
 use crate::schema;
 
-/// What reading and writing a message gave.
+/// The result of decoding a message and encoding it again.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Written(Bytes),
@@ -19,7 +19,7 @@ pub(crate) struct Codec {
     pub(crate) schema: schema::Message,
     /// Reads bytes in one version and writes them in another; `None` writes the default value.
     pub(crate) recode: fn(Option<&Bytes>, i16, i16) -> Outcome,
-    /// Reads bytes to their end, and again what was written from them, and compares the values.
+    /// Decodes all the bytes, encodes and decodes the value again, and asserts that both are equal.
     pub(crate) read_twice: fn(&Bytes, i16),
     /// Reads bytes and drops the value.
     pub(crate) read: fn(Bytes, i16) -> Result<(), DecodeError>,

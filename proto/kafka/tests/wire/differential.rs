@@ -1,4 +1,4 @@
-//! The crate `kafka-protocol` reads and writes the same bytes.
+//! Tests that this codec and the crate `kafka-protocol` read and write the same bytes.
 
 use kafka::SERVED;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Broken and malicious bytes: an error, no panic, and little memory.
+//! Tests that malformed input causes an error, without a panic or a large allocation.
 
 use bytes::Bytes;
 use kafka::{HEAP_ALLOWANCE, HEAP_PER_FRAME_BYTE};
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use crate::codecs::{self, Codec};
 use crate::sample::{Length, fixed_randomness, randomness, sample};
 
-/// Reads bytes and checks how much memory that took; says whether they could be read.
+/// Decodes `bytes` and asserts that memory use stays bounded. Returns whether decoding succeeded.
 fn read(codec: &Codec, version: i16, bytes: Bytes) -> bool {
     let limit = HEAP_PER_FRAME_BYTE * bytes.len() + HEAP_ALLOWANCE;
     let mut readable = false;
@@ -34,7 +34,8 @@ fn no_part_of_a_message_is_a_message() {
     for randomness in fixed_randomness(3) {
         each_version(|codec, version| {
             let bytes = sample(&codec.schema, version, &randomness).bytes;
-            // Messages of many kilobytes are mostly filler: all ends near a border, some others.
+            // Large messages are mostly filler, so truncate at about 1000 positions and the last
+            // 50.
             let step = bytes.len() / 1000 + 1;
             for end in
                 (0..bytes.len()).step_by(step).chain(bytes.len().saturating_sub(50)..bytes.len())
@@ -58,7 +59,8 @@ fn lengths_that_lie_are_found_out() {
                         continue;
                     }
                     let bytes = with_length(&sample.bytes, length, lie);
-                    // Two bytes cannot say all of these; cut, they may be true.
+                    // A false length that overflows a two-byte field may wrap to a valid one, so
+                    // allow success.
                     if length.size == 2 && !length.is_varint && i16::try_from(lie).is_err() {
                         read(codec, version, bytes);
                     } else {
@@ -73,7 +75,7 @@ fn lengths_that_lie_are_found_out() {
     }
 }
 
-/// Nearly every byte a count or an empty value: the worst there is for memory.
+/// Tests the worst case for memory, in which nearly every byte is a count or an empty value.
 #[test]
 fn many_tiny_values_take_bounded_memory() {
     let size = 256 * 1024;
@@ -119,7 +121,7 @@ proptest! {
     }
 }
 
-/// The same bytes with another length in one place.
+/// Returns `bytes` with one length field set to `value`.
 fn with_length(bytes: &Bytes, length: &Length, value: i32) -> Bytes {
     let mut changed = bytes[..length.at].to_vec();
     if length.is_varint {

@@ -22,7 +22,7 @@ mod sample;
 mod served;
 mod wire_types;
 
-/// The generated code that is checked in is what the schemas say.
+/// Checks that the committed generated code matches the schemas.
 #[test]
 fn the_generated_code_is_up_to_date() {
     for (name, expected) in rust::generate(&schema::read_folder("schemas".as_ref())) {

@@ -18,7 +18,7 @@ use kafka::{
 use crate::codecs::{self, Codec, Outcome};
 use crate::sample::{fixed_randomness, sample};
 
-/// One answer for each question.
+/// Sends the queries to the Java oracle process, and returns one response line for each.
 fn ask(questions: &[String]) -> Vec<String> {
     let libs = std::env::var_os("KAFKA_CLIENTS_LIBS").map(PathBuf::from).unwrap_or_else(|| {
         let home = std::env::var_os("HOME").expect("HOME is set");
@@ -41,7 +41,7 @@ fn ask(questions: &[String]) -> Vec<String> {
         .expect("java 17 or newer is installed");
     let mut stdin = java.stdin.take().unwrap();
     let text = questions.join("\n") + "\n";
-    // Answers fill the pipe while questions are still being written.
+    // Write on another thread, or the oracle's output would fill the pipe and deadlock both sides.
     let writer = std::thread::spawn(move || stdin.write_all(text.as_bytes()).unwrap());
     let output = java.wait_with_output().unwrap();
     writer.join().unwrap();
@@ -56,7 +56,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::from("="), |text, byte| format!("{text}{byte:02x}"))
 }
 
-/// Compares what both sides make of the same bytes, which both must be able to read.
+/// Asserts that this codec and Kafka's Java classes both decode each case, and re-encode it alike.
 fn compare(cases: &[(&Codec, i16, i16, Option<Bytes>)]) {
     let questions: Vec<_> = cases
         .iter()
@@ -93,7 +93,7 @@ fn java_reads_and_writes_the_same_bytes() {
     compare(&cases);
 }
 
-/// Shows the defaults of fields that a version lacks, and which of them may be dropped.
+/// Converting between versions checks the defaults of missing fields, and which are ignorable.
 #[test]
 fn java_carries_values_between_versions_alike() {
     let codecs = codecs::all();

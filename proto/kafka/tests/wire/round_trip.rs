@@ -1,4 +1,4 @@
-//! Reading and writing changes nothing, for every message and version.
+//! Tests that decoding and re-encoding preserves the bytes of every message in every version.
 
 use proptest::prelude::*;
 

@@ -10,18 +10,18 @@ use proptest::test_runner::TestRunner;
 
 use crate::schema::{Field, Message, Type};
 
-/// A strategy for the randomness of a sample.
+/// A proptest strategy for the random bytes from which a sample message is generated.
 pub(crate) fn randomness() -> impl Strategy<Value = Vec<u8>> {
     proptest::collection::vec(any::<u8>(), 0..600)
 }
 
-/// The same randomness in every run, for tests that ask another process.
+/// Random bytes that are the same in every run, for tests that query another process.
 pub(crate) fn fixed_randomness(count: usize) -> Vec<Vec<u8>> {
     let mut runner = TestRunner::deterministic();
     (0..count).map(|_| randomness().new_tree(&mut runner).unwrap().current()).collect()
 }
 
-/// Bytes of a message, and where the lengths in them stand.
+/// An encoded message, and the positions of its length fields.
 pub(crate) struct Sample {
     pub(crate) bytes: Bytes,
     pub(crate) lengths: Vec<Length>,
@@ -34,7 +34,8 @@ pub(crate) struct Length {
     pub(crate) is_varint: bool,
 }
 
-/// Makes a sample; when the randomness is used up, the rest is as small as can be.
+/// Generates a valid encoded message. Once `randomness` is used up, the remaining fields are
+/// minimal.
 pub(crate) fn sample(message: &Message, version: i16, randomness: &[u8]) -> Sample {
     let flexible = message.flexible.contains(version);
     let writer = Writer {
@@ -143,7 +144,8 @@ impl Writer<'_> {
                 self.bytes.extend(value);
             }
             Type::String => {
-                // From one to four bytes in UTF-8, at the borders of varints too.
+                // Mix UTF-8 characters of one to four bytes, with lengths around the varint size
+                // boundary.
                 let letters = ["a", "-", "7", "é", "中", "🦀"];
                 let count = [0, 1, 5, 20, 126, 127, 128][self.pick(7)];
                 let value: String = (0..count).map(|_| letters[self.pick(6)]).collect();
@@ -178,7 +180,7 @@ impl Writer<'_> {
             1 => 0,
             2 => -1,
             3 => i64::MAX,
-            // The least value in every width.
+            // A value that has the sign bit set when it is truncated to any integer width.
             4 => i64::MIN | i64::from(i32::MIN as u32) | 0x8080,
             5 => i64::from(self.byte()),
             _ => i64::from_be_bytes(std::array::from_fn(|_| self.byte())),

@@ -1,4 +1,4 @@
-//! What the broker promises in ApiVersions, and whole frames.
+//! Tests the versions that ApiVersions advertises, and the encoding of whole frames.
 
 use bytes::Bytes;
 use kafka::messages::fetch::{FetchableTopicResponse, PartitionData};
@@ -33,7 +33,7 @@ fn api_versions_names_what_is_served() {
         let found = response.api_keys.iter().find(|row| row.api_key == key.code());
         found.map(|row| (row.min_version, row.max_version))
     };
-    // Old librdkafka needs to see Produce 0 to 2, which are refused all the same.
+    // Produce 0 to 2 are advertised for old librdkafka versions, although they are rejected.
     assert_eq!(row(ApiKey::Produce), Some((0, 13)));
     assert!(!find_served(ApiKey::Produce).unwrap().has(2));
     assert_eq!(row(ApiKey::Fetch), Some((4, 18)));
@@ -121,7 +121,7 @@ fn large_record_sets_are_not_copied() {
     assert_eq!(frame.len() - 4, u32::from_be_bytes(frame[..4].try_into().unwrap()) as usize);
     let read = decode_response::<FetchRequest>(frame.slice(4..), 1, 17).unwrap();
     assert_eq!(read, response);
-    // What was read is part of the frame.
+    // The decoded records must be a slice of the frame, not a copy.
     let records = read.responses[0].partitions[0].records.as_ref().unwrap();
     assert_eq!(records.0.len(), 1);
     assert!(frame.as_ptr_range().contains(&records.0[0].in_memory().unwrap().as_ptr()));

@@ -68,7 +68,7 @@ fn malformed_text_is_replaced_as_kafka_replaces_it() {
 
 #[test]
 fn an_error_says_what_and_where() {
-    // Acks, timeout, and a transactional id that claims 200 bytes.
+    // The transactional id declares 200 bytes, but only three follow.
     let error = ProduceRequest::decode(&mut decoder(&[0, 200, 1, 2, 3]), 3).unwrap_err();
     assert_eq!(error.to_string(), "200 more bytes are needed but only 3 remain at byte 2");
 
@@ -81,7 +81,7 @@ fn an_error_says_what_and_where() {
 
 #[test]
 fn a_count_without_elements_allocates_nothing() {
-    // The four bytes that cost other codecs many gigabytes.
+    // A huge array length, which makes a decoder that trusts it allocate gigabytes.
     let error = MetadataRequest::decode(&mut decoder(&[0x7f, 0xff, 0xff, 0xff]), 0).unwrap_err();
     assert!(matches!(error.reason, DecodeReason::Truncated { remaining: 0, .. }), "{error}");
 }
@@ -102,7 +102,7 @@ fn unknown_tagged_fields_are_skipped_and_sizes_checked() {
     let bytes = [0, 1, 0, 0, 1, 9, 2, 7, 7];
     assert_eq!(MetadataRequest::decode(&mut decoder(&bytes), 9), Ok(known));
 
-    // Fetch 12 ends with its tagged field 0, a cluster id of one letter, said to have three bytes.
+    // Fetch v12 ends with tagged field 0, a one-letter cluster id. Declare its size as three bytes.
     let mut e = Encoder::new();
     FetchRequest::default().encode(&mut e, 12).unwrap();
     let mut bytes = e.finish().to_bytes().to_vec();
@@ -149,7 +149,7 @@ fn offsets_keys_are_those_in_kafkas_logs() {
     let bytes = key.to_bytes().unwrap();
     assert_eq!(bytes[..], [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 7]);
     assert_eq!(OffsetsKey::from_bytes(bytes.clone()), Ok(key.clone()));
-    // Kind 0, of brokers before 0.9, reads alike.
+    // Key version 0, which brokers before Kafka 0.9 wrote, decodes to the same key.
     let legacy = Bytes::from([&[0, 0], &bytes[2..]].concat());
     assert_eq!(OffsetsKey::from_bytes(legacy), Ok(key));
 
