@@ -148,8 +148,8 @@ impl ControllerService {
     }
 }
 
-/// The ISR members that stay if a reassignment deletes other members without waiting for a new
-/// replica to catch up. Empty for any other command.
+/// The ISR members that stay if a reassignment deletes replicas without waiting for a new one to
+/// catch up. Empty for any other command. Even a replica outside the ISR may have the last copy.
 fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> {
     let Command::ReassignPartition { partition, replicas } = command else { return Vec::new() };
     let Some(partition) = image.partitions.get(partition) else { return Vec::new() };
@@ -159,8 +159,10 @@ fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> 
         Some(target) => target.contains(id) || adds_replica && !is_adding(id),
         None => !is_adding(id),
     };
-    let remaining: Vec<BrokerId> = partition.isr.iter().copied().filter(stays).collect();
-    if remaining.len() < partition.isr.len() { remaining } else { Vec::new() }
+    match partition.replicas.iter().all(stays) {
+        true => Vec::new(),
+        false => partition.isr.iter().copied().filter(stays).collect(),
+    }
 }
 
 /// Encodes an outcome with only its first partition, since all of them may not fit into a message,
