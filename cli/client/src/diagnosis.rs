@@ -7,10 +7,10 @@ use kafka::messages::describe_quorum::{PartitionData, TopicData};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use kafka::messages::{DescribeQuorumRequest, MetadataResponse};
 
+use crate::internal_topics::OFFSETS_TOPIC;
 use crate::words::plural;
 use crate::{Client, LONG_WAIT, Resource};
 
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The metadata topic, which a DescribeQuorum request must name.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The timeout of one diagnostic request. A broker that is waiting for a controller takes longer.

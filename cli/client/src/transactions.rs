@@ -13,9 +13,9 @@ use kafka::messages::{
 use kafka::{ErrorCode, Request};
 use serde::Serialize;
 
+use crate::internal_topics::TRANSACTION_STATE_TOPIC;
 use crate::{Client, PartitionName, RETRY_INTERVAL, check, coordinator_is_missing};
 
-const STATE_TOPIC: &str = "__transaction_state";
 /// FindCoordinator's key type for a transactional id.
 const TRANSACTION_KEY: i8 = 1;
 /// Transactional ids in one DescribeTransactions request.
@@ -103,7 +103,7 @@ impl Client {
         &mut self,
         request: &ListTransactionsRequest,
     ) -> Result<Result<Vec<Transaction>, ErrorCode>> {
-        let metadata = self.metadata(Some(&[STATE_TOPIC.to_owned()])).await?;
+        let metadata = self.metadata(Some(&[TRANSACTION_STATE_TOPIC.to_owned()])).await?;
         if metadata.topics.iter().flat_map(|it| &it.partitions).any(|it| it.leader_id < 0) {
             return Ok(Err(ErrorCode::CoordinatorNotAvailable));
         }
@@ -141,7 +141,7 @@ impl Client {
             id.escape_debug()
         );
         // Check that `__transaction_state` exists, because FindCoordinator would create it.
-        let metadata = self.metadata(Some(&[STATE_TOPIC.to_owned()])).await?;
+        let metadata = self.metadata(Some(&[TRANSACTION_STATE_TOPIC.to_owned()])).await?;
         if metadata
             .topics
             .iter()

@@ -52,7 +52,7 @@ impl Observer {
             (response.error_code, rows.collect())
         });
         let ((mut all, mut gaps), may_describe) = tokio::join!(listed, self.may_describe_cluster());
-        gaps.extend(Gap::without_coordinator(&layout, "__consumer_offsets", "groups"));
+        gaps.extend(Gap::without_coordinator(&layout, client::OFFSETS_TOPIC, "groups"));
         if let Some(all) = &mut all {
             all.sort_by(|a, b| a.name.cmp(&b.name));
             // Two brokers may list a group while its coordinator moves.

@@ -75,7 +75,11 @@ impl Observer {
             (response.error_code, rows.collect())
         });
         let ((mut all, mut gaps), sees_all) = tokio::join!(listed, self.has_no_authorizer());
-        gaps.extend(Gap::without_coordinator(&layout, "__transaction_state", "transactions"));
+        gaps.extend(Gap::without_coordinator(
+            &layout,
+            client::TRANSACTION_STATE_TOPIC,
+            "transactions",
+        ));
         if let Some(all) = &mut all {
             all.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
             // Two brokers may list an ID while its coordinator moves.
