@@ -226,7 +226,7 @@ impl Common {
         self.local_cluster(find_binaries().unwrap_or_default())
     }
 
-    /// The local cluster of commands that start servers.
+    /// The local cluster, with the server binaries located so that it can start servers.
     pub(crate) fn cluster_to_start(&self) -> Result<LocalCluster> {
         self.expect_local()?;
         self.local_cluster(find_binaries()?)

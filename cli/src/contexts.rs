@@ -11,7 +11,7 @@ use crate::Usage;
 /// A saved cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Context {
-    /// `HOST:PORT,...`
+    /// The bootstrap servers, as `HOST:PORT,...`.
     pub bootstrap: String,
     /// The cluster secret, which allows direct requests to the controllers.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,7 +7,7 @@ use rdkafka::ClientContext;
 use rdkafka::client::OAuthToken;
 use rdkafka::consumer::ConsumerContext;
 
-/// Gives librdkafka the tokens of a login.
+/// A client context that supplies OAUTHBEARER tokens to librdkafka.
 #[derive(Clone, Debug)]
 pub(crate) struct Tokens(pub Credentials);
 

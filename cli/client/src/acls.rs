@@ -47,7 +47,7 @@ impl Client {
         Ok(acls)
     }
 
-    /// Creates DENY ACLs first, in case a later request fails.
+    /// Creates ACLs, DENY ACLs first, so that a partial failure does not grant too much access.
     pub async fn create_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
         for acls in ordered(acls, Permission::Deny).chunks(ACLS_PER_REQUEST) {
             let request = CreateAclsRequest { creations: acls.to_vec() };

@@ -22,7 +22,7 @@ impl Bootstrap {
         Self::new(servers, &Credentials::default())
     }
 
-    /// Other brokers of the same cluster.
+    /// Returns the same credentials with other bootstrap servers of the cluster.
     pub fn at(&self, servers: impl Into<String>) -> Self {
         Self::new(servers, &self.credentials)
     }

@@ -22,7 +22,7 @@ use crate::credentials::{Credentials, now_ms};
 
 /// The `client.id` that brokers use in their logs and quotas.
 const CLIENT_ID: &str = "janus";
-/// Guards against a bogus frame size. No valid response to our requests is larger.
+/// The maximum response size, which guards against a bogus frame length.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long one address of a name is tried before the next one is tried in parallel.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -32,7 +32,7 @@ const TLS_ALERT: usize = 0x1503;
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Try another broker, or the same one later.
+    /// The broker cannot be reached. Try another broker, or the same one later.
     #[error("no response from {address}: {source}")]
     Unreachable { address: String, source: io::Error },
     /// TLS or SASL failed. A retry with the same credentials fails again.
@@ -163,7 +163,7 @@ impl Connection {
         Self { timeout, ..self }
     }
 
-    /// Whether the broker is a Janus broker, and so serves JanusStrays.
+    /// Whether the broker runs Janus, detected by its support for the JanusStrays API.
     pub fn is_janus(&self) -> bool {
         self.versions.contains_key(&kafka::ApiKey::JanusStrays.code())
     }
@@ -188,7 +188,7 @@ impl Connection {
         self.send(request).await
     }
 
-    /// Boxed, so that the login is compiled once instead of once per request type.
+    /// Performs SASL authentication. Boxed, so that it is not compiled once per request type.
     fn authenticate(&mut self) -> futures::future::BoxFuture<'_, Result<()>> {
         Box::pin(async {
             match self.login.clone() {
@@ -229,7 +229,8 @@ impl Connection {
             let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
             self.reauthenticate_at =
                 lifetime_ms.and_then(|ms| sent_at.checked_add(Duration::from_millis(ms / 5 * 4)));
-            // SCRAM's key derivation must not use up the timeouts of this task's other requests.
+            // Run SCRAM's slow key derivation on a blocking thread, so that this task's other
+            // requests do not time out.
             let step = move || exchange.step(&response.auth_bytes).map(|next| (exchange, next));
             let stepped = tokio::task::spawn_blocking(step).await;
             (exchange, next) = stepped.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
@@ -249,7 +250,7 @@ impl Connection {
         self.decode::<R>(frame, version)
     }
 
-    /// KIP-511: a broker that does not know our version of ApiVersions responds with version 0.
+    /// Sends ApiVersions. Falls back to version 0 if the broker rejects our version (KIP-511).
     async fn negotiate(&mut self) -> Result<ApiVersionsResponse> {
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_ID.into(),

@@ -31,7 +31,8 @@ impl Client {
         Ok(has_cordon(&configs))
     }
 
-    /// Asks brokers concurrently, and omits those that do not respond.
+    /// Returns those of `brokers` that are cordoned. Queries them concurrently, and omits those
+    /// that do not respond.
     pub(crate) async fn cordoned_among(&self, brokers: &[i32]) -> Vec<i32> {
         let requests: Vec<_> = brokers
             .iter()

@@ -48,7 +48,8 @@ enum Reason {
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
     pub tls: Option<tls::Connector>,
-    /// The controller listener has its own protocol. By default, it uses TLS if the brokers do.
+    /// TLS for the controller listener, which has its own security protocol. By default, it uses
+    /// TLS if the brokers do.
     pub controller_tls: Option<tls::Connector>,
     pub(crate) login: Option<Arc<Login>>,
     /// Keys in the file that are not about security.
@@ -89,7 +90,7 @@ impl Credentials {
             };
         let connector =
             (tls || controller_tls).then(|| tls::Connector::new(properties)).transpose()?;
-        // A key that looks unlike Kafka's may be the rest of a wrapped password.
+        // Report only keys that look like Kafka's: any other may be part of a wrapped password.
         let is_key = |key: &str| key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.');
         let ignored = properties
             .keys()
@@ -138,16 +139,16 @@ impl Credentials {
         }
     }
 
-    /// The same identity as librdkafka settings, which contain secrets. librdkafka reads no JKS, so
-    /// stores become PEM.
+    /// Converts the credentials to librdkafka settings, which contain secrets. Key stores become
+    /// PEM, because librdkafka cannot read JKS.
     pub fn librdkafka(&self) -> Vec<(String, String)> {
         let mut settings = vec![(PROTOCOL, self.protocol().to_owned())];
         if let Some(connector) = &self.tls {
             let pem = connector.pem();
             let algorithm = if pem.verify_hostname { "https" } else { "none" };
             settings.push(("ssl.endpoint.identification.algorithm", algorithm.into()));
-            // A statically linked OpenSSL does not know where this system keeps its CA
-            // certificates.
+            // Pass the CA certificates explicitly, because a statically linked OpenSSL cannot find
+            // the system's.
             let authorities = Some(connector.authorities()).filter(|it| !it.is_empty());
             settings.extend(authorities.map(|it| ("ssl.ca.pem", it)));
             if let Some((chain, key)) = pem.identity {

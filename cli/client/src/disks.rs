@@ -11,7 +11,7 @@ use kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use crate::{Client, Connection, PartitionName, check};
 
 const EVERYTHING: DescribeLogDirsRequest = DescribeLogDirsRequest { topics: None };
-/// Shorter than for other requests, because callers continue without the response.
+/// The timeout for probing a broker. It is short, because callers can do without the response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The log directories of one broker, together.

@@ -51,7 +51,7 @@ pub struct Member {
     pub partitions: Vec<PartitionName>,
     /// Its `group.instance.id`.
     pub instance_id: Option<String>,
-    /// Only in a group of the type `consumer`.
+    /// The member's progress toward its target assignment. `None` in a classic group.
     #[serde(flatten)]
     pub reconciliation: Option<Reconciliation>,
 }
@@ -90,9 +90,9 @@ pub type GroupOffsets = BTreeMap<PartitionName, i64>;
 /// A group's offsets before and after a reset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reset {
-    /// Partitions without an offset are missing.
+    /// The committed offsets before the reset. Omits partitions that had none.
     pub before: GroupOffsets,
-    /// Clamped to the log's start and end offsets.
+    /// The new offsets, clamped to the log's start and end offsets.
     pub after: GroupOffsets,
 }
 
@@ -153,8 +153,8 @@ impl Client {
         Ok(group)
     }
 
-    /// `None` for a classic group, or if the broker does not support ConsumerGroupDescribe
-    /// (KIP-848).
+    /// Describes a KIP-848 group. `None` for a classic group, or if the broker does not support
+    /// ConsumerGroupDescribe.
     async fn describe_consumer_group(
         &mut self,
         coordinator: i32,
@@ -260,7 +260,7 @@ impl Client {
         check(format!("cannot read the offsets of group '{group}'"), found.error_code, None)?;
         let mut committed = BTreeMap::new();
         for topic in &found.topics {
-            // Newer versions name a topic by its id only.
+            // Look up the topic name, because newer OffsetFetch versions return only the topic ID.
             let named = metadata.topics.iter().find(|it| it.topic_id == topic.topic_id);
             let name = match named.and_then(|topic| topic.name.as_ref()) {
                 Some(name) if topic.name.is_empty() => name.to_string(),

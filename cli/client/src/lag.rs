@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::{Client, Offsets, PartitionName};
 
-/// A larger lag is reported without subtracting transaction markers.
+/// The largest lag from which transaction markers are subtracted.
 const MARKERS_MAX: i64 = 16;
 /// The fetch size that holds `MARKERS_MAX` transaction markers.
 const PARTITION_BYTES: i32 = 1_500;
@@ -52,7 +52,8 @@ impl Backlog {
     }
 }
 
-/// Fetches backlogs of distinct partitions with one leader, without waiting.
+/// Builds a Fetch request that reads at each committed offset without waiting. The partitions must
+/// be distinct and have the same leader.
 pub fn request(backlogs: &[Backlog]) -> FetchRequest {
     let partition = |it: &Backlog| FetchPartition {
         partition: it.partition,

@@ -112,8 +112,8 @@ impl Client {
         };
         let metadata = client.cached_metadata(Some(&[])).await;
         match client.credentials.login {
-            // A SASL listener responds to ApiVersions, and closes the connection at any other
-            // request.
+            // Suggest credentials on failure: before authentication, a SASL listener responds to
+            // ApiVersions but closes the connection on Metadata.
             None => metadata.context(
                 "cannot fetch metadata (if the listener requires SASL, pass credentials with \
                  --command-config)",
@@ -314,8 +314,8 @@ impl Client {
         if !self.brokers.contains_key(&id) {
             self.metadata(Some(&[])).await?;
         }
-        // FindCoordinator returns a broker as soon as it leads the offsets partition, before it has
-        // loaded it.
+        // Check with DescribeGroups that the coordinator is ready. FindCoordinator returns a broker
+        // before it has loaded the offsets partition.
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
         let response = self.call_broker(id, &request).await?;
         let group = response.groups.first().context("the response does not include the group")?;

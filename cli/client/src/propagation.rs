@@ -1,4 +1,4 @@
-//! Brokers receive metadata independently, and the next command may connect to any of them.
+//! Waits for a metadata change to reach all brokers, because the next command may use any of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

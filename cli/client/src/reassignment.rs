@@ -37,7 +37,7 @@ pub struct Layout {
     pub leaving: BTreeMap<PartitionName, Vec<i32>>,
     /// The adding replicas of ongoing reassignments.
     pub adding: BTreeMap<PartitionName, Vec<i32>>,
-    /// Filled by [`Client::inspect_brokers`].
+    /// The partition sizes, filled in by [`Client::inspect_brokers`].
     pub sizes: Sizes,
 }
 
@@ -171,7 +171,8 @@ impl Client {
         let running: Vec<i32> = self.brokers().filter(|id| !layout.brokers.is_down(*id)).collect();
         let (disks, cordoned) =
             futures::future::join(self.disks_of(&running), self.cordoned_among(&running)).await;
-        // If a cordon is not readable, the controller still rejects a move to that broker.
+        // Exclude cordoned brokers. If one did not respond, the controller still rejects moves to
+        // it.
         for id in cordoned {
             layout.brokers.exclude(id);
         }
@@ -236,7 +237,8 @@ impl Client {
         Ok(())
     }
 
-    /// A reassignment also ends when another client cancels or replaces it.
+    /// Verifies that the partitions have their target replicas, because a reassignment also ends
+    /// when another client cancels or replaces it.
     async fn verify_arrival(&mut self, moves: &[Placement]) -> Result<()> {
         let topics = distinct(moves.iter().map(|it| &it.topic));
         let deadline = Instant::now() + PROPAGATION_MAX;

@@ -1,4 +1,4 @@
-//! Strays and halted replicas, which only Janus brokers report.
+//! Queries Janus brokers for strays (logs kept but not served), and halted or offline replicas.
 
 use std::collections::BTreeSet;
 

@@ -64,7 +64,7 @@ impl Client {
         Ok(was_listed)
     }
 
-    /// Removes the running brokers' own rates, unless another reassignment may rely on them.
+    /// Removes the throttle rates from all running brokers, unless a reassignment is in progress.
     pub(crate) async fn remove_throttled_rates(&mut self) -> Result<()> {
         if self.reassignments(None).await?.next().is_some() {
             return Ok(());
@@ -76,7 +76,7 @@ impl Client {
         Ok(())
     }
 
-    /// Skips a broker that has just stopped, and is still in the metadata.
+    /// Changes a broker's throttle rates. Skips a stopped broker that is still in the metadata.
     async fn alter_rates(&mut self, broker: i32, changes: &[Change]) -> Result<()> {
         let Err(error) = self.alter_configs(&Resource::broker(broker), changes).await else {
             return Ok(());
@@ -91,8 +91,8 @@ impl Client {
         }
     }
 
-    /// Edits the leader's list (0) and the follower's (1), unless it is `*`. Returns whether either
-    /// changed.
+    /// Edits a topic's lists of throttled replicas, except those set to `*`. `edit` receives 0 for
+    /// the leader list and 1 for the follower list. Returns whether either changed.
     async fn edit_throttled(
         &mut self,
         topic: &str,

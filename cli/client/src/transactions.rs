@@ -18,7 +18,7 @@ use crate::{Client, PartitionName, RETRY_INTERVAL, check, coordinator_is_missing
 
 /// FindCoordinator's key type for a transactional id.
 const TRANSACTION_KEY: i8 = 1;
-/// Transactional ids in one DescribeTransactions request.
+/// The maximum number of transactional IDs in one DescribeTransactions request.
 const DESCRIBED_MAX: usize = 1_000;
 
 /// A transactional id and its latest transaction.
@@ -31,7 +31,7 @@ pub struct Transaction {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub timeout_ms: i32,
-    /// `None` unless a transaction is in progress.
+    /// When the transaction in progress began, if there is one.
     pub start_time_ms: Option<i64>,
     /// The partitions of the transaction in progress, as `TOPIC-PARTITION`.
     pub partitions: Vec<String>,
@@ -98,7 +98,7 @@ impl Client {
         }
     }
 
-    /// The inner error is retriable.
+    /// Makes one attempt to list the transactions. The inner error is retriable.
     async fn try_list_transactions(
         &mut self,
         request: &ListTransactionsRequest,
@@ -129,7 +129,7 @@ impl Client {
                 }
             }
         }
-        // A state may have changed between the two requests.
+        // Filter again: a state may change between ListTransactions and DescribeTransactions.
         let states = &request.state_filters;
         all.retain(|_, it| states.is_empty() || states.iter().any(|state| **state == *it.state));
         Ok(Ok(all.into_values().collect()))

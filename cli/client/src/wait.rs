@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// Shorter waits are not reported.
+/// How long a wait lasts before its reason is reported.
 const SILENCE: Duration = Duration::from_secs(3);
 
 /// How long to wait without any progress, and where the reason of a wait is reported.
@@ -29,7 +29,8 @@ pub struct Wait {
 }
 
 impl WaitPolicy {
-    /// `tell` receives progress messages as complete sentences.
+    /// Creates a policy that times out after `limit` without progress. `tell` receives progress
+    /// messages as complete sentences.
     pub fn new(limit: Duration, tell: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { limit, tell: Arc::new(tell) }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-/// `1 partition`, `1,700 partitions`
+/// Formats a count with its noun: `1 partition`, `1,700 partitions`.
 pub fn count(number: impl Display, noun: &str) -> String {
     plural(thousands(number), noun)
 }
@@ -14,7 +14,7 @@ pub fn plural(number: impl Display, noun: &str) -> String {
     format!("{number} {noun}{suffix}")
 }
 
-/// `1`, `1 and 3`, `1, 2 and 3`
+/// Joins items as an English list: `1`, `1 and 3`, `1, 2 and 3`.
 pub fn list<T: Display>(names: impl IntoIterator<Item = T>) -> String {
     let mut names: Vec<String> = names.into_iter().map(|it| it.to_string()).collect();
     match names.pop() {
@@ -24,7 +24,7 @@ pub fn list<T: Display>(names: impl IntoIterator<Item = T>) -> String {
     }
 }
 
-/// `broker 2`, `brokers 2 and 3`
+/// Formats broker IDs: `broker 2`, `brokers 2 and 3`.
 pub fn brokers(ids: &[i32]) -> String {
     let plural = if ids.len() == 1 { "" } else { "s" };
     format!("broker{plural} {}", list(ids))
@@ -42,7 +42,7 @@ pub fn thousands(number: impl Display) -> String {
     text
 }
 
-/// `108 ms`, `4.2 s`, `12 min`, `3 h`
+/// Formats a duration in a suitable unit: `108 ms`, `4.2 s`, `12 min`, `3 h`.
 pub fn duration(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
@@ -53,7 +53,7 @@ pub fn duration(ms: u64) -> String {
     }
 }
 
-/// `512 B`, `2.5 MB`
+/// Formats a size in a suitable unit: `512 B`, `2.5 MB`.
 pub fn bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     let mut unit = "B";

@@ -227,7 +227,8 @@ impl Selection {
         Ok(acls.into_iter().collect())
     }
 
-    /// The selected ACLs. `literal` is how a name is matched without `--prefixed`.
+    /// Lists the ACLs that the flags select. `literal` is the pattern filter to use without
+    /// `--prefixed`.
     async fn find(
         &self,
         client: &mut Client,
@@ -267,7 +268,8 @@ impl Selection {
     }
 }
 
-/// Kafka compares hosts as text, and writes an IPv6 address without abbreviating it.
+/// Parses an ACL host into Kafka's form, with IPv6 addresses unabbreviated, because Kafka compares
+/// hosts as text.
 fn host(text: &str) -> Result<String, Usage> {
     match text.parse::<IpAddr>().map(|it| it.to_canonical()) {
         Ok(IpAddr::V4(address)) => Ok(address.to_string()),

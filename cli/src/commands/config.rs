@@ -240,7 +240,7 @@ impl Explain {
                 table
             })?);
         };
-        // A name may be both a server config and a topic config.
+        // Collect every match, because a name may be both a server config and a topic config.
         let found: Vec<Explanation> =
             all_keys().filter(|key| key.name == name).map(explain).collect();
         if found.is_empty() {
@@ -300,7 +300,7 @@ fn paragraph(it: &Explanation) -> String {
     if !it.defaults_from.is_empty() {
         text += &format!("  defaults to the broker's {}\n", it.defaults_from.join(", "));
     }
-    // The values of `update` are part of the JSON output and cannot change.
+    // Reword `update` for text output only, because its JSON values must stay stable.
     let update = it.update.replace("while it runs", "dynamic");
     text += &format!("  update   {update}\n");
     if !it.used {

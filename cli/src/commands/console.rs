@@ -19,7 +19,8 @@ use crate::output::{Format, Output, print, print_exact};
 const PORT_DEFAULT: u16 = 8080;
 const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// The rate samples that a snapshot waits for. The first may cover a time before monitoring began.
+/// How many rate samples `janus top` collects before it prints a snapshot. The first may cover a
+/// time before monitoring began.
 const RATES_MIN: usize = 2;
 /// Columns and rows of a terminal that does not report its size.
 const SCREEN_DEFAULT: (usize, usize) = (120, 1000);
@@ -70,7 +71,7 @@ impl Console {
     }
 }
 
-/// The console of `janus up --console`, which always allows changes.
+/// Serves the web console for `janus up --console`. It is never read-only.
 pub(crate) async fn serve_local(cluster: &LocalCluster, output: &Output) -> Result<()> {
     let address = bind_default_port(cluster.client_credentials()).await?;
     announce(&address, output)?;
@@ -97,8 +98,8 @@ pub(crate) async fn bind_default_port(credentials: &client::Credentials) -> Resu
 async fn observe(common: &Common) -> Result<Arc<Observer>> {
     let (local, bootstrap) = (common.local()?, common.bootstrap()?);
     let mut probe = super::status::probe(common)?;
-    // A local cluster may be down and start later. For a remote one, a wrong address or secret is
-    // more likely.
+    // Fail if a remote cluster is unreachable, which suggests a wrong address or secret. A local
+    // cluster may just not have started yet.
     if local.is_none()
         && let Some(problem) = probe.status().await?.unreachable()
     {
@@ -198,7 +199,7 @@ impl Alternate {
 
 impl Drop for Alternate {
     fn drop(&mut self) {
-        // The terminal may be gone.
+        // Ignore a write error, because the terminal may be closed.
         let _ = print_exact("\x1b[?25h\x1b[?1049l");
     }
 }

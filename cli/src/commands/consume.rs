@@ -97,7 +97,7 @@ impl Consume {
         let search =
             tokio::time::timeout(OPEN_TRANSACTIONS_TIMEOUT, self.past_the_end(common, &starts));
         let ended = tokio::select! {
-            // If the search fails, the consumer waits for the open transactions to end.
+            // If the lookup of open transactions fails, consume anyway and wait for them to end.
             ended = search => ended.ok().and_then(Result::ok).unwrap_or_default(),
             () = interrupts.next() => return Ok(()),
         };
@@ -150,7 +150,7 @@ impl Consume {
         let start = match self.offset {
             Some(Position::Earliest) => Offset::Beginning,
             Some(Position::Latest) => Offset::End,
-            // librdkafka would reset any out-of-range offset to the end.
+            // Clamp the offset, because librdkafka would reset an out-of-range one to the end.
             Some(Position::Offset(offset)) => {
                 let ranges = self.ranges(client, Isolation::Uncommitted).await?;
                 let outside = ranges.values().filter(|range| !range.contains(&offset)).count();
@@ -233,7 +233,7 @@ impl Consume {
         };
         let start = |name: &PartitionName| match starts.get(&name.1) {
             Some(Offset::Offset(offset)) => Some(*offset),
-            // An offset that is out of range will be reset.
+            // Ignore a committed offset that is out of range, because the consumer resets it.
             _ => committed
                 .get(name)
                 .copied()
@@ -340,7 +340,8 @@ impl Consume {
                     out.flush()?;
                     tokio::select! {
                         next = records.next() => next,
-                        // No event comes if all assigned partitions start past their end.
+                        // Poll for completion: no EOF event arrives if all assigned partitions
+                        // start past their end.
                         () = tokio::time::sleep(RETRY_INTERVAL), if !ended.is_empty() => {
                             if is_finished(consumer, &ended)? {
                                 break;
@@ -372,7 +373,8 @@ impl Consume {
                         break;
                     }
                 }
-                // librdkafka looks up a group even for assigned partitions, but fetches without it.
+                // Ignore this error without `--group`: librdkafka looks up a group even for
+                // manually assigned partitions, but can fetch without it.
                 Some(Err(KafkaError::MessageConsumption(
                     RDKafkaErrorCode::GroupAuthorizationFailed,
                 ))) if self.group.is_none() => {}
@@ -431,7 +433,7 @@ fn document(record: &BorrowedMessage<'_>) -> Value {
     })
 }
 
-/// Text as a string, other bytes as an object with their base64.
+/// Converts bytes to JSON: a string if they are text, otherwise an object with their base64.
 fn text(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {

@@ -112,7 +112,7 @@ impl Demo {
         // All members of the shop's groups join at once: a rebalance need not wait for more.
         let set = vec![("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())];
         let security = self.secure.then(|| cluster.create_security_files()).transpose()?;
-        // The address is printed before the cluster starts. An early visitor waits a moment.
+        // Print the demo page's URL before the cluster starts. An early request waits briefly.
         let address = announced(cluster.client_credentials().clone()).await?;
         let up = UpOptions { mode: self.mode, set, security, ..UpOptions::default() };
         let shop = async {

@@ -93,7 +93,7 @@ impl FeaturesCommand {
     }
 }
 
-/// Asks the active controller, or else each server.
+/// Fetches the feature levels from the active controller, or else from each server.
 async fn describe(common: &Common, controllers: Option<&Controllers>) -> Result<Features> {
     let mut features = Features::default();
     if let Some(controllers) = controllers {
@@ -160,7 +160,8 @@ async fn finalize(
     Ok(common.output().say(&document, || format!("{sentence} {}", after.levels()))?)
 }
 
-/// Names the outdated servers, which an active controller without feature levels cannot do.
+/// Fails unless the servers support the same feature level as this tool. The error names outdated
+/// servers, which a controller that predates feature levels cannot do.
 fn check_builds(features: &Features) -> Result<()> {
     if features.servers.iter().any(|it| it.max_level > Some(LATEST)) {
         bail!("the cluster runs a newer release than this tool; upgrade janus first");

@@ -230,7 +230,7 @@ fn new(file: &Path, output: &Output) -> Result<()> {
 struct Source {
     /// The name used in reports and output directories.
     name: String,
-    /// `None` for a built-in experiment.
+    /// The path of the experiment file. `None` for a built-in experiment.
     file: Option<String>,
     text: String,
 }
@@ -316,7 +316,7 @@ impl Run {
         show::show(&show::run(&plan, &mut Interrupts::new()?, &output).await?, &output)
     }
 
-    /// The experiment with these overrides and the flags.
+    /// Parses the experiment, and applies the overrides and the command-line flags.
     fn experiment(
         &self,
         source: &Source,
@@ -344,8 +344,8 @@ impl Run {
         Ok(experiment)
     }
 
-    /// This command, without the flags that only say where results go. `--yes` is left out too:
-    /// a command that is copied from a report must still ask before it breaks an existing cluster.
+    /// Builds the command line that reproduces this run, without the output flags. It also omits
+    /// `--yes`, so that a command copied from a report asks before it breaks an existing cluster.
     fn invocation(&self, experiment: String, modes: Modes) -> Result<Invocation> {
         let flags = [
             ("--repeats", self.repeats.map(|it| it.to_string())),
@@ -424,7 +424,7 @@ impl Run {
         for mode in modes.all() {
             systems.push(Arc::new(Janus::new(mode, &experiment)?));
         }
-        // A set includes experiments that exist for one mode only.
+        // In a suite or campaign, skip raft mode for experiments that only ZooKeeper mode supports.
         let is_supported = |it: &Arc<dyn System>| cannot(it.as_ref(), &experiment).is_none();
         let mut modes = modes;
         if is_set && modes == Modes::Both && !is_supported(&systems[0]) {
@@ -465,8 +465,8 @@ impl Run {
         }
         let folder = Folder::open(folder, self.resume, &source.text, &options).map_err(usage)?;
         let repeats = self.only.map_or_else(|| (1..=experiment.repeats).collect(), |one| vec![one]);
-        // The limits of a built-in experiment are Janus's targets, and other systems are its
-        // baseline.
+        // Apply a built-in experiment's pass/fail limits only to Janus. Other systems are
+        // baselines.
         let limits_only_janus = source.file.is_none() && modes != Modes::None;
         let plan = Plan {
             experiment,
@@ -481,7 +481,7 @@ impl Run {
         Ok(plan)
     }
 
-    /// Flags override the file.
+    /// Overrides the experiment's settings with the command-line flags.
     fn adjust(&self, experiment: &mut Experiment) {
         let set = |place: &mut u32, given: Option<u32>| *place = given.unwrap_or(*place);
         set(&mut experiment.repeats, self.repeats);

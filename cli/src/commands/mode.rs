@@ -22,7 +22,7 @@ use cluster::{Mode as To, OutdatedLine};
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to retry while no controller responds, because a machine may stall briefly.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
-/// The precondition checks contact every controller and the ensemble.
+/// The ChangeMode timeout. It allows for checks that contact every controller and the ensemble.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const NAME_ENSEMBLE: &str = "specify the ensemble with --zookeeper HOST:PORT,...";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -106,7 +106,7 @@ struct Status {
     zookeeper: Option<String>,
     /// The switch that is under way.
     switch: Option<Switch>,
-    /// The metadata freeze of the last switch, if the active controller took part in it.
+    /// How long the last mode switch blocked metadata changes, if the active controller took part.
     freeze_ms: Option<i64>,
     controllers: Vec<Follower>,
     /// Configuration lines that a switch has made obsolete. They do not prevent a start.
@@ -150,9 +150,10 @@ pub(super) struct Switched {
     to: Mode,
     generation: u32,
     result: &'static str,
-    /// From the last command processed in the old mode to the first response in the new mode.
+    /// How long metadata changes were blocked: from the last command processed in the old mode to
+    /// the first response in the new mode.
     freeze_ms: Option<i64>,
-    /// Commands that were pending during the freeze and were retried.
+    /// The number of controller commands that the switch delayed and that were retried.
     queued: i64,
     leaderless_partitions: i64,
     records_copied: u64,
@@ -358,7 +359,8 @@ async fn own_ensemble(common: &Common) -> Result<String> {
 /// The DescribeMode responses of all controllers.
 pub(super) struct Seen {
     pub(super) replies: Vec<DescribeModeReply>,
-    /// The store hint with the newest generation, preferring the active controller's.
+    /// Which metadata store the cluster uses, from the response with the newest generation. The
+    /// active controller's wins a tie.
     pub(super) hint: Hint,
     pub(super) active: Option<DescribeModeReply>,
 }
@@ -422,8 +424,8 @@ impl Seen {
         problems.find(|problem| !problem.is_empty()).cloned()
     }
 
-    /// Waits briefly for the first response in the new mode, which determines the length of the
-    /// freeze.
+    /// Waits briefly for the controller's first response in the new mode, to learn how long
+    /// metadata changes were blocked.
     async fn with_freeze(self, controllers: &Controllers) -> Result<Self> {
         let (deadline, mut seen) = (Instant::now() + FIRST_ANSWER_WITHIN, self);
         while seen.active.as_ref().is_none_or(|it| it.freeze_ms < 0) && Instant::now() < deadline {
@@ -512,8 +514,8 @@ async fn change(
             request.set_timeout(CHANGE_TIMEOUT);
             match client.change_mode(request).await.map(tonic::Response::into_inner) {
                 Ok(reply) if reply.not_active.is_some() => {}
-                // After a lost response, a precondition may fail because the previous controller
-                // began the switch.
+                // Retry: after a lost response, a precondition may fail only because the previous
+                // controller began the switch.
                 Ok(reply) if unanswered && !is_met(&reply) && Instant::now() < deadline => {}
                 Ok(reply) => return Ok(reply),
                 Err(status) if is_answer(&status) => bail!("{}", status.message()),

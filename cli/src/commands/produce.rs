@@ -33,7 +33,7 @@ use client::Bootstrap;
 use client::Work;
 use client::words::plural;
 
-/// The longest line, with its key and headers.
+/// The producer's `message.max.bytes`: enough for the longest line with its key and headers.
 const MESSAGE_BYTES_MAX: u64 = LINE_BYTES_MAX + (1 << 20);
 /// How long to wait while the producer's queue is full.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(5);
@@ -155,7 +155,8 @@ impl Produce {
         let mut document = json!({ "topic": topic, "sent": sent, "acknowledged": acknowledged });
         let failure = gave_up.or_else(|| counts.failure.get().map(|it| anyhow!("{it}")));
         if let Some(transaction) = transaction {
-            // Ctrl-C also ends the writer of a pipe, and the end of the input may be noticed first.
+            // Check for Ctrl-C before committing: it also kills the process that writes to our
+            // stdin, which can look like a normal end of input.
             let is_interrupted = interrupts.is_some_and(|it| it.has_arrived());
             let failure = failure.or_else(|| is_interrupted.then(|| anyhow!("interrupted")));
             tokio::task::block_in_place(|| transaction.end(failure, limit))?;
@@ -266,7 +267,7 @@ impl Produce {
     }
 }
 
-/// A line without the separator has no key.
+/// Splits a line into key and value. A line without the separator has no key.
 fn split_key<'a>(line: &'a [u8], separator: Option<&str>) -> (Option<&'a [u8]>, &'a [u8]) {
     let Some(separator) = separator.map(str::as_bytes).filter(|it| !it.is_empty()) else {
         return (None, line);

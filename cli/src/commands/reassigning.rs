@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::Usage;
 use crate::output::Output;
 
-/// A lower rate was most likely meant in another unit.
+/// The minimum throttle in bytes per second. A lower value was most likely meant in another unit.
 const RATE_MIN: u64 = 1000;
 
 #[derive(Debug, Args)]
@@ -23,13 +23,13 @@ pub(super) struct Throttle {
 
 fn parse_rate(text: &str) -> Result<u64, Usage> {
     let size = text.strip_suffix("/s").unwrap_or(text);
-    // `Mb` may mean megabits.
+    // Reject units that end in a lowercase `b`, because `Mb` may mean megabits.
     let parsed = parse_size::parse_size(size).ok().filter(|_| !size.ends_with('b'));
     let rate = parsed.filter(|it| (RATE_MIN..i64::MAX as u64).contains(it));
     rate.ok_or_else(|| Usage::new("expected bytes per second, at least 1kB, such as 50MB or 64MiB"))
 }
 
-/// Completes a layout for planning, and warns of what could not be read.
+/// Adds partition sizes and cordoned brokers to `layout`. Warns if a broker reports no sizes.
 pub(super) async fn inspect(output: &Output, client: &mut Client, layout: &mut Layout) {
     let unknown = client.inspect_brokers(layout).await;
     if !unknown.is_empty() {
@@ -56,7 +56,7 @@ pub(super) fn plan_json(moves: &[Placement]) -> Vec<Value> {
         .collect()
 }
 
-/// One move, on a new line.
+/// Formats a partition and its target replicas as an indented line.
 pub(super) fn line(placement: &Placement) -> String {
     let replicas: Vec<String> = placement.replicas.iter().map(i32::to_string).collect();
     format!("\n  {}-{} to {}", placement.topic, placement.partition, replicas.join(","))

@@ -17,7 +17,7 @@ use crate::arguments::Common;
 use crate::output::{Output, confirm, print_stderr};
 use crate::{AlreadyReported, Usage};
 
-/// Partitions named in one line. The JSON report has all.
+/// The maximum number of partitions listed in one output line. The JSON report lists all.
 const NAMED_MAX: usize = 10;
 
 #[derive(Debug, Args)]
@@ -255,7 +255,7 @@ fn summarize(report: &Report) -> String {
         false => format!("kept the store: {state}"),
     }];
     lines.extend(waiting_lines(&report.waiting, "waiting for the logs of"));
-    // The plan already includes advice for omitted topics.
+    // Give no advice for topics omitted from the recovered metadata: the plan already did.
     let is_omitted =
         |it: &Waiting| report.omitted_topics.iter().any(|omitted| omitted.topic == it.topic);
     if !report.waiting.iter().all(is_omitted) {
@@ -274,7 +274,7 @@ fn summarize(report: &Report) -> String {
     lines.join("\n")
 }
 
-/// One line for each set of brokers.
+/// Lists the partitions that are waiting for brokers, with one line for each set of brokers.
 fn waiting_lines(waiting: &[Waiting], verb: &str) -> Vec<String> {
     let mut groups: BTreeMap<Vec<i32>, Vec<String>> = BTreeMap::new();
     for Waiting { topic, partition, brokers } in waiting {

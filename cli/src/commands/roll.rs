@@ -46,7 +46,7 @@ struct Step {
     #[serde(flatten)]
     server: ServerId,
     command: Option<String>,
-    /// Whether the cluster reported a new process. Only the controllers of Janus do.
+    /// Whether the cluster confirmed that the server restarted. Only Janus controllers report this.
     confirmed: bool,
 }
 
@@ -123,7 +123,7 @@ impl Roll {
         Err(Usage::new(problem).into())
     }
 
-    /// Standby controllers, the active one, then the brokers.
+    /// Orders the restarts: standby controllers, the active controller, then the brokers.
     fn plan(&self, status: &Status) -> Result<Vec<Step>> {
         if let Some(problem) = status.unreachable() {
             bail!("{problem}");
@@ -225,7 +225,8 @@ fn incarnation(status: &Status, ServerId { role, id }: ServerId) -> Option<u128>
     }
 }
 
-/// The host comes from the cluster, so it must not reach the shell unless it is a plain name.
+/// Fills in a command template's placeholders. Accepts only a plain host name, because the host
+/// comes from the cluster and is passed to a shell.
 fn expand(template: &str, server: ServerId, host: &str) -> Result<String> {
     let is_plain = host.starts_with(|it: char| it != '-')
         && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._:".contains(it));

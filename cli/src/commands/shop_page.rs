@@ -34,8 +34,7 @@ pub(crate) async fn announce(credentials: &Credentials, output: &Output) -> Resu
 }
 
 impl Page {
-    /// `local` is the cluster that the demo created, if any. Visitors may modify only that; others
-    /// are read-only.
+    /// Serves the demo page. Visitors can modify the cluster only if the demo created it (`local`).
     pub(crate) fn open(
         address: Address,
         bootstrap: &Bootstrap,

@@ -14,7 +14,7 @@ use crate::{AlreadyReported, Usage};
 use client::words::plural;
 use cluster::{Health, Probe, Status};
 
-/// The pause between two probes of a command that waits.
+/// The interval between status checks while a command waits for the cluster.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Show cluster health, problems and servers
@@ -117,7 +117,7 @@ pub(super) async fn fetch(common: &Common) -> Result<Status> {
     }
 }
 
-/// A probe of the local cluster, or of the one that is named.
+/// Creates a status probe for the selected cluster, local or remote.
 pub(super) fn probe(common: &Common) -> Result<Probe> {
     Ok(match common.local()? {
         Some(cluster) => Probe::local(cluster),
@@ -174,7 +174,7 @@ fn table(status: &Status) -> Table {
     table
 }
 
-/// The problems, then which cluster this is.
+/// The text above the status table: the cluster's problems, then its identity.
 fn title(status: &Status) -> String {
     let verdict = match status.health {
         Health::Healthy => {

@@ -1,5 +1,5 @@
-//! `janus strays`: records that brokers keep but do not serve, and followers that halted to protect
-//! theirs.
+//! `janus strays`: manages strays (logs that a broker keeps but does not serve), and followers that
+//! stopped replicating to avoid losing records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -153,7 +153,7 @@ impl Strays {
     }
 }
 
-/// The brokers' reports on the selected strays and replicas.
+/// The brokers' reports on the selected replicas and strays (logs kept but not served).
 #[derive(Default)]
 struct Survey {
     reports: BTreeMap<i32, Report>,
@@ -165,7 +165,8 @@ struct Survey {
 }
 
 impl Survey {
-    /// Includes fenced brokers: one whose disk is full may need its strays deleted.
+    /// Collects the brokers' reports. Includes fenced brokers, because one with a full disk may
+    /// need its stray logs deleted.
     async fn take(common: &Common, selection: &Selection) -> Result<Self> {
         let mut brokers = status::fetch(common).await?.brokers;
         brokers.retain(|it| selection.broker.is_none_or(|id| id == it.id));

@@ -18,7 +18,7 @@ pub(crate) struct TemporarySecurity {
 }
 
 impl TemporarySecurity {
-    /// Creates the files if the flag is given. They are removed when this value is dropped.
+    /// Creates temporary security files if `--secure` is given. Dropping `self` removes them.
     pub(crate) fn create(&mut self) -> Result<()> {
         if self.secure {
             let private = Permissions::from_mode(0o700);

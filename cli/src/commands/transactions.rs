@@ -1,4 +1,5 @@
-//! `janus transactions`: what holds back `read_committed` consumers, and how to end it.
+//! `janus transactions`: lists, describes and aborts transactions, which block `read_committed`
+//! consumers while they are open.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

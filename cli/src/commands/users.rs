@@ -166,7 +166,8 @@ impl User {
 }
 
 impl Password {
-    /// A request may change only one credential of a user.
+    /// Sets the user's password with one request per SCRAM mechanism, because a request may change
+    /// only one credential of a user.
     async fn store(&self, client: &mut Client, mechanisms: &[ScramMechanism]) -> Result<()> {
         let password = read_password(self.password_file.as_deref())?;
         for &mechanism in mechanisms {

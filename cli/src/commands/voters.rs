@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many elections may interrupt one change of the voters.
 const ELECTIONS_MAX: usize = 5;
-/// Long enough for a new voter to fetch all metadata.
+/// The timeout of a voter change, long enough for a new voter to fetch all metadata.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 const NONE_ACTIVE: &str = "no controller is active; `janus status` shows the cause";
 
@@ -76,7 +76,7 @@ impl QuorumRemoveCommand {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let controllers = Controllers::with_active(common).await?;
         let members = &controllers.view()?.members;
-        // In ZooKeeper mode, controllers have no directory IDs and are not voters.
+        // Skip the voter change in ZooKeeper mode, where controllers have no directory IDs.
         let member = members.iter().find(|it| it.id == self.id && !it.directory_id.is_empty());
         if let Some(member) = member {
             let disk = member.directory_id.clone();
@@ -88,7 +88,7 @@ impl QuorumRemoveCommand {
         }
         let deadline = Instant::now() + ELECTED_WITHIN;
         let removed = loop {
-            // The controller that was removed may have been the active one.
+            // Retry during an election: the removed controller may have been the active one.
             match self.forget(common).await {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 removed => break removed,
@@ -163,7 +163,8 @@ impl Controllers {
                 Ok(Some((id, view))) => {
                     (id, view.controllers.into_iter().map(|(id, it)| (id, it.endpoint)).collect())
                 }
-                // Brokers describe the quorum only while a controller is active.
+                // Fall back to the cluster status, because brokers describe the quorum only while a
+                // controller is active.
                 _ => {
                     let status = Status::fetch(&bootstrap, Some(&secret)).await?;
                     if status.controllers.is_empty() {
@@ -284,8 +285,8 @@ impl Controllers {
         }
     }
 
-    /// An election may interrupt a change, whether or not it was committed. The next active
-    /// controller is then asked to complete it.
+    /// Changes the voters. If an election interrupts the change, committed or not, asks the next
+    /// active controller to complete it.
     async fn change(&self, common: &Common, id: i32, change: Change) -> Result<()> {
         let (mut result, mut epoch) = (self.request(id, change.clone()).await, self.view()?.epoch);
         for _ in 0..ELECTIONS_MAX {

@@ -74,8 +74,8 @@ impl Findings {
         }
     }
 
-    /// What clients and tools will see change. The cluster does not know which of them are
-    /// affected.
+    /// Warns of the changes that clients and tools will see after the move to Janus. The cluster
+    /// does not know which of them are affected.
     pub(super) fn of_clients(&mut self, source: Source) {
         if source != Source::Kraft4 {
             self.warnings.push(
@@ -269,7 +269,7 @@ impl Findings {
         }
     }
 
-    /// `is_stopped`: no server should be running on the directory.
+    /// Checks the files in a log directory. `is_stopped` means that no server should be using it.
     pub(super) fn of_directory(&mut self, directory: &Path, is_stopped: bool) {
         let entries = match std::fs::read_dir(directory) {
             Ok(entries) => entries.flatten(),

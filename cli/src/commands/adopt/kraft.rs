@@ -28,13 +28,13 @@ const WAY_BACK: &str =
 pub(super) struct Node {
     kafka: Properties,
     identity: Identity,
-    /// Empty unless it is a broker.
+    /// The broker's log directories. Empty for a controller-only node.
     log_dirs: Vec<PathBuf>,
     /// The directory of the metadata log, and then the other log directories.
     directories: Vec<PathBuf>,
 }
 
-/// A node as Janus would run it.
+/// A Kafka node's metadata, and its configuration translated for Janus.
 struct Examined {
     metadata: KraftMetadata,
     translation: Translation,
@@ -158,6 +158,7 @@ impl Node {
         })
     }
 
+    /// Reads the node's metadata and translates its configuration, adding problems to `findings`.
     /// Returns `None` if the metadata log cannot be read.
     async fn examine(
         &self,
@@ -203,7 +204,8 @@ impl Node {
         Some(Examined { metadata, translation, ports })
     }
 
-    /// Only a majority of Kafka's voters is sure to have every committed record.
+    /// Checks that the new controllers replace a majority of Kafka's voters, because only a
+    /// majority is sure to have every committed record.
     fn check_controllers(
         &self,
         options: &Prepare,
@@ -211,7 +213,8 @@ impl Node {
         findings: &mut Findings,
     ) {
         let (voters, me) = (self.voters(metadata), self.identity.node_id);
-        // A broker that has only bootstrap servers does not know the voters of a static quorum.
+        // Skip the count check if the voters are unknown, as on a broker that reaches a static
+        // quorum through bootstrap servers.
         let majorities = voters.len() / 2 + 1..=voters.len();
         if !voters.is_empty() && !majorities.contains(&options.controllers.len()) {
             findings.blockers.push(format!(
@@ -245,7 +248,7 @@ impl Node {
     }
 }
 
-/// Whether a controller's directory has no metadata, or was prepared with the same copy.
+/// Whether a controller's directory is unused, or already has this `copy` of Kafka's metadata.
 fn can_hold(directory: &Path, copy: &[u8]) -> bool {
     if let Ok(earlier) = fs::read(directory.join(adopted::FILE)) {
         return earlier == copy && directory.join(META_PROPERTIES).exists();

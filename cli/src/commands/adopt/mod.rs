@@ -106,7 +106,7 @@ impl Adopt {
     }
 }
 
-/// The keys whose values the adoption itself needs.
+/// The Kafka settings that `janus adopt` itself reads, so it resolves their provider variables.
 const INTERPRETED_KEYS: [&str; 12] = [
     "broker.id",
     "controller.listener.names",
@@ -122,12 +122,13 @@ const INTERPRETED_KEYS: [&str; 12] = [
     "zookeeper.connect",
 ];
 
-/// One Kafka broker, as Janus would run it.
+/// A Kafka broker's identity, its configuration translated for Janus, and the problems found.
 struct Examined {
     identity: Identity,
     directories: Vec<PathBuf>,
     translation: Translation,
-    /// `None` if the configuration or the ensemble cannot be read.
+    /// The cluster's metadata and state, as read from ZooKeeper. `None` if the configuration or
+    /// the ensemble cannot be read.
     handover: Option<Handover>,
     /// The ports of the broker's listeners.
     ports: Vec<u16>,
@@ -238,13 +239,13 @@ impl Plan {
                 (key, value) => properties.insert(key.trim().into(), value.trim().into()),
             };
         }
-        // Other config provider variables stay unresolved, so that the new files contain no
-        // passwords.
+        // Resolve config provider variables only in the keys that this command reads, so that the
+        // new files contain no passwords.
         let mut resolved = config::providers::resolve_all(&properties, config::environment())
             .map_err(|error| Usage::new(format!("{}: {error}", self.config.display())))?;
         properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));
         if is_kraft(&properties) {
-            // The controller's listeners are removed from these lists.
+            // Resolve these lists too, because the controller listeners must be removed from them.
             let lists = ["listeners", "advertised.listeners"];
             properties.extend(lists.iter().filter_map(|key| resolved.remove_entry(*key)));
         } else if !properties.contains_key("zookeeper.connect") {
@@ -426,7 +427,7 @@ fn read(path: &Path) -> Result<Properties, Usage> {
         .map_err(|error| Usage::new(format!("{}: {error}", path.display())))
 }
 
-/// The broker and cluster that all directories belong to.
+/// Reads the node ID and cluster ID of the directories. Fails if they disagree.
 fn identify(
     directories: &[PathBuf],
     read: fn(&Path) -> Result<Identity, DirectoryError>,

@@ -61,7 +61,7 @@ impl Translation {
                 all.entry(key.into()).or_insert_with(|| difference.clone());
             }
         }
-        // Kafka 4 lowered this default to an hour.
+        // Keep the old, unlimited default for future timestamps. Kafka 4 lowered it to an hour.
         if additions.source != Source::Kraft4 {
             all.entry(AFTER_MAX.into()).or_insert_with(|| i64::MAX.to_string());
         }
@@ -109,8 +109,8 @@ impl Translation {
         this
     }
 
-    /// Controllers send credentials to brokers, so their connections are encrypted like those
-    /// between brokers. Returns whether they are.
+    /// Adds a controller listener, and returns whether it uses TLS. It does if the inter-broker
+    /// listener does, because controllers send credentials to brokers.
     fn add_controller_listener(&mut self) -> bool {
         if self.entry(PROTOCOL_MAP, &self.controller_listener).is_some() {
             self.controller_listener = "JANUS_CONTROLLER".into();
@@ -126,8 +126,9 @@ impl Translation {
         has_tls
     }
 
-    /// Keeps the name, interface and key stores of Kafka's first controller listener. The cluster
-    /// secret replaces SASL there. Returns whether it has TLS.
+    /// Replaces the KRaft quorum settings with Janus's. Kafka's first controller listener keeps its
+    /// name, interface and key stores, but uses the cluster secret instead of SASL. Returns whether
+    /// that listener uses TLS.
     fn replace_quorum(&mut self, controllers: &[(i32, String)]) -> bool {
         let names = Vec::from_iter(
             list(&self.all, "controller.listener.names").into_iter().map(listener_name),
@@ -157,7 +158,7 @@ impl Translation {
             });
             self.dropped.extend(unused.map(|(key, _)| key));
         }
-        // A node that was migrated from ZooKeeper may still name the ensemble.
+        // Drop the ZooKeeper settings too, which a node that migrated to KRaft may still have.
         self.all.retain(|key, _| {
             key != VOTERS && key != "process.roles" && !key.starts_with("zookeeper.")
         });
@@ -175,7 +176,7 @@ impl Translation {
         self.entry(PROTOCOL_MAP, listener).is_some_and(|it| it.ends_with("SSL"))
     }
 
-    /// Returns false if the key already has a value.
+    /// Adds a setting unless it already has a value. Returns whether it was added.
     pub(super) fn add(&mut self, key: &str, value: &str) -> bool {
         !self.all.contains_key(key) && self.all.insert(key.into(), value.into()).is_none()
     }
@@ -191,7 +192,7 @@ impl Translation {
         properties.retain(|key, _| {
             let is_of_broker_listener = key.starts_with("sasl.")
                 || key.starts_with("listener.name.") && !key.starts_with(&own_prefix);
-            // Unknown keys are reported once, for the broker.
+            // Also drop unknown keys, so that they are reported only once, for the broker.
             !is_of_broker_listener
                 && !BROKER_ONLY.contains(&&**key)
                 && (known_key(key).is_some() || is_provider_key(key))
@@ -229,14 +230,14 @@ fn listener_name(entry: &str) -> String {
     entry.split(':').next().unwrap_or_default().trim().to_uppercase()
 }
 
-/// A Kafka broker reads `sasl.jaas.config` only with a listener and a mechanism prefix. In Janus,
-/// another entry could admit users that Kafka rejects.
+/// Whether `key` is a `sasl.jaas.config` without the listener and mechanism prefix that Kafka
+/// requires. In Janus, such an entry could admit users that Kafka rejects.
 fn is_ignored_by_kafka(key: &str) -> bool {
     known_key(key).is_some_and(|it| it.name == "sasl.jaas.config")
         && config::listener_key(key).is_none_or(|(scope, _)| !scope.contains('.'))
 }
 
-/// In the syntax of Java's `Properties`.
+/// Formats settings as a Java properties file.
 pub(super) fn render(properties: &Properties) -> String {
     let escape = |text: &str, special: &str| -> String {
         let escape = |unit: u16| match u8::try_from(unit).map(char::from) {

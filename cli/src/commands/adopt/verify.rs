@@ -20,7 +20,7 @@ use serde_json::json;
 use crate::arguments::Common;
 use crate::{AlreadyReported, Usage};
 
-/// `ConfigSource` of a topic's own value, and of the dynamic values of one broker and of all.
+/// The DescribeConfigs sources of dynamic configs: topic, broker and default broker.
 const DYNAMIC_SOURCES: [i8; 3] = [1, 2, 3];
 const DIFFERENCES_SHOWN: usize = 50;
 
@@ -42,7 +42,7 @@ pub(crate) struct Verify {
     against: Option<PathBuf>,
 }
 
-/// All maps are keyed by a description of the entry.
+/// The cluster state that clients see. Each map is keyed by a readable description of the entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Snapshot {
     /// Values that must not change.
@@ -94,7 +94,7 @@ impl Verify {
 }
 
 impl Snapshot {
-    /// Reads the same batches as `before`, if there is one.
+    /// Takes a snapshot of the cluster. With `before`, reads the same record batches as it did.
     async fn take(client: &mut Client, before: Option<&Self>) -> Result<Self> {
         let mut snapshot = Self::default();
         let metadata = client.metadata(None).await?;
@@ -172,7 +172,7 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Returns whether the resource is a compacted topic.
+    /// Records a resource's dynamic configs. Returns whether it is a compacted topic.
     async fn add_configs(
         &mut self,
         client: &mut Client,
@@ -253,7 +253,7 @@ impl Snapshot {
                 None => differences.push(format!("{key}: was {before}, is missing")),
             }
         }
-        // Retention may have removed a batch.
+        // Compare only the batches that still exist, because retention may have removed others.
         for (key, after) in
             now.batches.iter().filter(|(key, it)| self.batches.get(*key) != Some(it))
         {

@@ -21,7 +21,7 @@ impl Run {
     ) -> Result<()> {
         experiment.application.command.clone_from(&self.command);
         if source.file.is_none() {
-            // The limits of a built-in experiment are targets for the lab's tuned clients.
+            // Disable the experiment's pass/fail limits, which assume the lab's own tuned clients.
             let overrides = [vec![("limits".into(), "none".into())], self.set.clone()].concat();
             experiment.limits = self.experiment(source, &overrides)?.limits;
         }

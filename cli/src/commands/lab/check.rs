@@ -1,4 +1,4 @@
-//! `janus lab check`: verifies the records in saved histories.
+//! `janus lab check`: verifies saved histories, the logs of client operations in an experiment.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -81,7 +81,7 @@ fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The histories of a run, of the runs in a suite or sweep, or in a plain directory; or one file.
+/// Finds the client history files at `path`: a file, or a run, suite, sweep or plain directory.
 fn histories(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !path.metadata()?.is_dir() {
         return Ok(vec![path.to_owned()]);

@@ -14,8 +14,8 @@ use crate::output::{Output, Table};
 /// The suite's experiment that is also run with each system's default timeouts.
 const HANGS: &str = "leader-pause";
 const DELIVERED_REPEATS: u32 = 1;
-/// Campaigns are interleaved in this many rounds, so that an interrupted run has covered every kind
-/// of fault.
+/// The number of rounds into which each fault campaign is split. Campaigns take turns, so that an
+/// interrupted run has covered every kind of fault.
 const ROUNDS: u32 = 10;
 
 impl Run {
@@ -34,7 +34,7 @@ impl Run {
             let timeouts = Timeouts::Default;
             // Limit the repeats: with default timeouts, each fault lasts up to half a minute.
             let repeats = experiment.repeats.min(DELIVERED_REPEATS);
-            // Drop the limits, which assume shorter timeouts.
+            // Drop the experiment's pass/fail limits, which assume shorter timeouts.
             let limits = Limits::default();
             (it, Experiment { timeouts, repeats, limits, ..experiment })
         });

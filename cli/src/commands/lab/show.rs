@@ -79,7 +79,7 @@ pub(super) fn show(report: &Report, output: &Output) -> Result<()> {
     conclude(report.verdict, &report.runs)
 }
 
-/// The exit status of some repeats, with the reasons of those that decided the verdict.
+/// Turns a verdict into the command's result, with the reasons from the runs that had this verdict.
 pub(super) fn conclude<'a>(
     verdict: Judgement,
     runs: impl IntoIterator<Item = &'a Run>,

@@ -49,7 +49,8 @@ impl Run {
         }
         let mut plans = Vec::new();
         for (index, (experiment, value)) in experiments.into_iter().zip(&sweep.values).enumerate() {
-            // `--set` would leave the file's own sweep of another setting in place.
+            // If the experiment file has its own sweep, replace it with `--sweep` in the command
+            // that reproduces this run. `--set` would leave it in place.
             let flag = if experiment.sweep.is_some() { "--sweep" } else { "--set" };
             let folder = directory.join(Point::directory(index, value));
             let mut plan = self.plan(experiment, source, modes, &folder)?;

@@ -71,13 +71,13 @@ pub(super) fn differences(before: &ClusterImage, after: &ClusterImage) -> Vec<Di
 }
 
 fn entities(image: &ClusterImage) -> BTreeMap<(&'static str, String), Value> {
-    // The lineage changes with every controller election.
+    // Skip the lineage record (the recent controller terms), which changes at every election.
     let records = export::records(image).filter(|record| !matches!(record, Record::Lineage(_)));
     records.map(|record| (subject(&record), value(&record))).collect()
 }
 
 impl Difference {
-    /// What a record changes in an image.
+    /// The change that applying `record` makes to the metadata image `before`.
     pub(super) fn of(before: &ClusterImage, record: &Record) -> Self {
         let (kind, name) = subject(record);
         let before = known(before, record).map_or(Value::Null, |record| value(&record));
@@ -156,7 +156,7 @@ fn value(record: &Record) -> Value {
             json!({ "iterations": credential.iterations, "keys": keys })
         }),
         record => match serde_json::to_value(record) {
-            // Drop the variant name, which repeats the subject.
+            // Drop the variant name, which repeats the entity's kind.
             Ok(Value::Object(variant)) => {
                 variant.into_iter().next().map_or(Value::Null, |(_, value)| value)
             }

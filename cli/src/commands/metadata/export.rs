@@ -18,7 +18,7 @@ use crate::commands::voters::Controllers;
 use crate::output::print_exact;
 use client::words::plural;
 
-/// Far more than the export of the largest supported cluster.
+/// The maximum size of an export file, far above that of the largest supported cluster.
 const BYTES_MAX: u64 = 4 << 30;
 
 /// Export cluster metadata: topics, partitions, configuration, ACLs, credentials, quotas and registrations, without topic data

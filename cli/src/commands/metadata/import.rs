@@ -125,8 +125,8 @@ fn configurations(export: &ClusterImage) -> Vec<(String, Command)> {
     alter.collect()
 }
 
-/// ACLs, DENY first, then users and quotas. Existing users keep their passwords, so the operator is
-/// not locked out.
+/// The commands that import ACLs (DENY first), users and quotas. Existing users keep their
+/// passwords, so the operator is not locked out.
 fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
     const ACLS_PER_COMMAND: usize = 32;
     let mut acls = export.acls.find(&AclFilter::default());
@@ -134,8 +134,8 @@ fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> 
     let acls = acls
         .chunks(ACLS_PER_COMMAND)
         .map(|it| ("create ACLs".to_owned(), Command::CreateAcls(it.to_vec())));
-    // Adding a credential for another mechanism would give the user a second password. A credential
-    // equal to the exported one is from an interrupted import.
+    // Skip users who already have a password here: importing another mechanism would give them a
+    // second one. A credential equal to the exported one is from an interrupted import.
     let has_own_password = |user: &str| {
         ScramMechanism::ALL.into_iter().any(|mechanism| {
             let own = here.scram_credential(user, mechanism);

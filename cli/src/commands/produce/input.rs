@@ -34,7 +34,8 @@ enum Source {
 }
 
 impl Input {
-    /// Without `read_as`, a regular file is text unless it is binary, and anything else is bytes.
+    /// Opens the input. Without `read_as`, a regular file is read as text unless it is binary, and
+    /// any other input as bytes.
     pub(super) fn open(
         path: Option<&Path>,
         read_as: Option<ReadAs>,
@@ -115,8 +116,8 @@ impl Input {
     }
 }
 
-/// Decodes a whole file. If it `may_be_binary`, stops at a control character that text would not
-/// have.
+/// Checks that a file decodes as text. If `may_be_binary`, returns the number of the first line
+/// with a control character that suggests binary data.
 fn first_binary_line(
     file: &File,
     key_separator: &str,

@@ -10,11 +10,11 @@ use rdkafka::producer::{Producer, ThreadedProducer};
 
 use super::Deliveries;
 
-/// If an abort fails, the coordinator aborts at the transaction's timeout.
+/// How long to wait for an abort. If it fails, the coordinator aborts at the transaction timeout.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Begun by the thread that reads the input, and ended by another one, because a read may block for
-/// ever.
+/// The transaction that covers all input. The input thread begins it, and another thread ends it,
+/// because a read may block indefinitely.
 pub(super) struct Transaction {
     id: String,
     timeout: Duration,
@@ -67,8 +67,8 @@ impl Transaction {
                     if matches!(&error, KafkaError::Transaction(it) if it.txn_requires_abort()) {
                         producer.abort_transaction(ABORT_TIMEOUT).ok();
                     }
-                    // `transactions describe` shows the newest producer, so it cannot help a fenced
-                    // one.
+                    // Do not suggest `transactions describe` after fencing: it shows only the
+                    // newest producer.
                     let advice = if is_fenced(producer) {
                         "this producer was fenced by --transaction-timeout, another producer with the same ID, or \
                          `janus transactions abort`; check with `janus consume` whether the records are there"
@@ -76,7 +76,7 @@ impl Transaction {
                     } else {
                         format!("run `janus transactions describe {}`", self.id.escape_debug())
                     };
-                    // An earlier attempt of the request may have succeeded.
+                    // Report the outcome as unknown: an earlier commit attempt may have succeeded.
                     return Err(anyhow!(
                         "the commit was not confirmed: {error}; {advice} before you retry"
                     ));

@@ -143,7 +143,8 @@ impl Describe {
                 if it.state == State::UnderReplicated && it.isr.len() < minimum {
                     it.state = State::UnderMinIsr;
                 }
-                // Below janus.version 4, a broker can lead a partition whose log it has lost.
+                // Show a partition as offline if its leader has lost the log, which is possible
+                // below `janus.version` 4.
                 let has_no_log = |id: &i32| lost.contains(&(*id, name.to_owned(), it.partition));
                 if let Some(leader) = it.leader.filter(has_no_log) {
                     it.state = State::Offline;

@@ -51,7 +51,7 @@ pub(crate) struct Elect {
     topic: Option<String>,
 }
 
-/// `TOPIC` or `TOPIC:P,...`
+/// A topic and optionally some of its partitions, parsed from `TOPIC` or `TOPIC:P,...`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Selection {
     topic: String,
@@ -166,13 +166,14 @@ impl Move {
     }
 }
 
-/// The controller validates each partition separately, so it would apply part of an invalid plan.
+/// Rejects duplicate or cordoned target brokers up front. The controller validates each partition
+/// separately, so it would apply part of an invalid plan.
 fn check_targets(layout: &Layout, moves: &[Placement]) -> Result<()> {
     for planned in moves {
         if BTreeSet::from_iter(&planned.replicas).len() < planned.replicas.len() {
             bail!("--to names a broker more than once");
         }
-        // A replica that an ongoing reassignment removes is still on its broker.
+        // Allow a cordoned broker if it still has the replica, which a reassignment is removing.
         let leaving = layout.leaving.get(&planned.name());
         for id in layout.added_by(planned) {
             if !layout.brokers.is_available(id) && leaving.is_none_or(|it| !it.contains(&id)) {
