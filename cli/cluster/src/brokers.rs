@@ -14,7 +14,7 @@ use super::ports;
 use super::properties;
 use super::state::{ClusterState, Role, Server, ServerId, endpoints, lock};
 
-/// The same limit as in `janus up`.
+/// The maximum number of brokers in a local cluster, as in `janus up`.
 const BROKERS_MAX: i32 = 90;
 
 impl LocalCluster {
@@ -47,7 +47,7 @@ impl LocalCluster {
 
     fn write_broker(&self, server: &Server, state: &ClusterState) -> Result<()> {
         let folder = server.id.folder(&self.data);
-        // Files left by an earlier broker with this ID belong to no cluster.
+        // Delete any files that an earlier broker with this ID left: they belong to no cluster.
         super::remove_folder(&folder)?;
         fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;

@@ -56,8 +56,8 @@ impl Quorum {
         self.view.as_ref().map(|view| view.active_id).filter(|id| *id >= 0)
     }
 
-    /// The active controller, if it reports that itself. Standbys also name a leader that hangs or
-    /// cannot commit.
+    /// The active controller's ID, if it confirmed its role itself. A standby's response is not
+    /// enough, because it may name a leader that hangs or cannot commit.
     pub fn confirmed_active(&self) -> Option<i32> {
         self.active().filter(|id| self.view.as_ref().is_some_and(|it| it.answered_by == *id))
     }
@@ -103,8 +103,9 @@ pub async fn describe_quorum(
     }
 }
 
-/// The newest epoch wins; within an epoch, the response of the active controller, then one that
-/// reports a store conflict, then one that names the active controller.
+/// Ranks a response by how authoritative it is. The newest epoch wins. Within an epoch, the active
+/// controller's response wins, then one that reports a problem with the metadata store, then one
+/// that names the active controller.
 fn rank(reply: &DescribeQuorumReply) -> (u32, u64, bool, bool, bool) {
     let epoch = reply.epoch.unwrap_or_default();
     let knows = reply.active_id >= 0;
@@ -177,8 +178,7 @@ impl LocalCluster {
             state.of_role(Role::Controller).map(|server| server.endpoint()).collect();
         let (id, credentials) = (&state.cluster_id, self.credentials(&state.cluster_id)?);
         let quorum = describe_quorum(&endpoints, id, &credentials).await;
-        // The membership may include controllers that joined later and that this directory does not
-        // manage.
+        // Also query quorum members that joined later and that this directory does not manage.
         let members = quorum.view.iter().flat_map(|view| &view.members);
         let joined = members.filter(|it| state.server(ServerId::controller(it.id)).is_err());
         let joined: Vec<String> = joined.map(|it| it.endpoint.clone()).collect();

@@ -47,8 +47,8 @@ impl ServerBuild {
 }
 
 impl Features {
-    /// From the active controller's response. `None` for a standby, or for a release without
-    /// feature levels.
+    /// Reads the features from the active controller's response. `None` for a standby, or for a
+    /// release without feature levels.
     pub fn of(reply: &DescribeQuorumReply) -> Option<Self> {
         let features = reply.features.as_ref()?;
         let mut finalized = Levels::from([(JANUS_VERSION.to_owned(), INITIAL)]);

@@ -114,7 +114,8 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// `binaries` is the directory with `janus-broker` and `janus-controller`.
+    /// Creates a handle on the cluster in `data`. `binaries` is the directory with `janus-broker`
+    /// and `janus-controller`.
     pub fn new(data: &Path, binaries: PathBuf) -> Result<Self> {
         let data = std::path::absolute(data).context("cannot determine the current directory")?;
         Ok(Self {

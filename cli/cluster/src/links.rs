@@ -58,7 +58,8 @@ impl LocalCluster {
             let path = from.id.properties(&self.data);
             let text = text::read(&path)?;
             let mut text = set_in_text(&text, "janus.peer.address.map", &peers.join(","));
-            // Bootstrap servers are named without ids, so the address map cannot redirect them.
+            // List the proxies as the bootstrap servers. These have no node IDs, so
+            // `janus.peer.address.map` cannot redirect them.
             text =
                 set_in_text(&text, "controller.quorum.bootstrap.servers", &controllers.join(","));
             if !ensemble.is_empty() {
@@ -106,7 +107,7 @@ mod tests {
         cluster.start_proxies(&state).await.unwrap();
         for server in &state.servers {
             let text = fs::read_to_string(server.id.properties(folder.path())).unwrap();
-            // Voters have IDs, so the address map redirects them.
+            // Skip the voter list: voters have IDs, so the address map redirects them.
             let known = text.lines().filter(|line| !line.starts_with("controller.quorum.voters="));
             let known: Vec<&str> = known.collect();
             for other in state.servers.iter().filter(|it| it.id != server.id) {

@@ -244,7 +244,7 @@ async fn connect(
 ) {
     let mut retries_left = retries.count;
     let far = loop {
-        // The TCP handshake needs both directions.
+        // Wait until neither direction is partitioned, as a TCP handshake would.
         wait_until_healed(&there).await;
         wait_until_healed(&back).await;
         delay_until(Instant::now() + there.latency() + back.latency()).await;
@@ -267,7 +267,7 @@ async fn connect(
     tokio::join!(pass(near_in, far_out, &there), pass(far_in, near_out, &back));
 }
 
-/// Unlike a sleep, does not wait for the timer's next tick if the time has passed.
+/// Sleeps until `due`. If that has passed, returns without waiting for the timer's next tick.
 async fn delay_until(due: Instant) {
     if Instant::now() < due {
         tokio::time::sleep_until(due).await;

@@ -15,9 +15,9 @@ use crate::network::{ConnectRetries, Network};
 use crate::state::{Role, Server, ServerId, zookeeper_ports};
 
 const ROUTES: &str = "routes";
-/// A ZooKeeper leader opens its quorum port only after the election, so its followers retry like
-/// this. If a follower's connection is closed instead, it starts another election, while the leader
-/// waits for it for `initLimit` ticks.
+/// The proxy's retries for a ZooKeeper quorum port, which a leader opens only after the election.
+/// They match a follower's own. If the proxy closed the connection instead, the follower would
+/// start another election while the leader waits for it for `initLimit` ticks.
 const QUORUM_PORT_RETRIES: ConnectRetries =
     ConnectRetries { count: 4, backoff: Duration::from_millis(100) };
 

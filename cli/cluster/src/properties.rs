@@ -40,7 +40,7 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
         Role::ZooKeeper => {}
     }
     for (key, value) in defaults(cluster.of_role(Role::Broker).count()) {
-        // Keys without effect would only make every server warn.
+        // Omit keys that Janus ignores, because every server would warn about them.
         let used = config::server_key(key).is_some_and(|key| key.usage == Usage::Used);
         // Include the keys of the other mode, because the cluster may switch.
         if used && applies(key, server.id.role) {

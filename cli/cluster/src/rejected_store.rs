@@ -1,5 +1,5 @@
-//! Queries brokers that started while the metadata store is rejected. They have no metadata to
-//! serve, so an ordinary client cannot connect to them.
+//! Queries brokers that started while the servers refuse to use the metadata store (ZooKeeper or
+//! the raft log). Such brokers have no metadata, so an ordinary client cannot connect to them.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub struct RejectedStore {
 }
 
 impl RejectedStore {
-    /// `None` if no bootstrap broker reports a rejected store.
+    /// Fetches the report from the bootstrap brokers. `None` if none rejects the metadata store.
     pub async fn fetch(bootstrap: &Bootstrap) -> Option<Self> {
         let responses = join_all(
             bootstrap.split(',').map(|it| Self::fetch_from(it.trim(), &bootstrap.credentials)),

@@ -24,7 +24,7 @@ use crate::format::{format_server, random_cluster_id};
 /// new cluster.
 #[derive(Clone, Debug, Default)]
 pub struct UpOptions {
-    /// A new cluster defaults to raft mode.
+    /// The metadata mode. A new cluster defaults to raft.
     pub mode: Option<Mode>,
     /// The number of brokers. A new cluster defaults to three.
     pub brokers: Option<i32>,
@@ -197,7 +197,7 @@ impl LocalCluster {
                 }
             }
             let folder = server.id.folder(&self.data);
-            // Files left by a failed earlier attempt belong to no cluster.
+            // Delete any files left by a failed earlier attempt: they belong to no cluster.
             remove_folder(&folder)?;
             fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
             if server.id.role == Role::ZooKeeper {

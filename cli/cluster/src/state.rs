@@ -66,7 +66,7 @@ pub struct Server {
     /// The server's role and ID.
     #[serde(flatten)]
     pub id: ServerId,
-    /// Brokers: the client listener. Controllers: gRPC. ZooKeeper: clients.
+    /// The main port: for clients on a broker or ZooKeeper server, for gRPC on a controller.
     pub port: u16,
     /// Brokers only: the listener that other brokers replicate from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,7 +88,7 @@ pub struct ClusterState {
     pub cluster_id: String,
     /// The metadata mode.
     pub mode: Mode,
-    /// In the order in which they are started.
+    /// All servers, in startup order.
     pub servers: Vec<Server>,
     /// The connect string of an external ensemble, if the cluster uses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -16,7 +16,7 @@ pub struct Status {
     pub problems: Vec<String>,
     /// `problems` in structured form.
     pub reasons: Vec<Reason>,
-    /// What `health` does not cover.
+    /// The checks that were skipped, and so are not reflected in `health`.
     pub unchecked: Vec<Unchecked>,
     /// The servers whose settings were not compared. Settings do not affect `health`.
     pub uncompared: Vec<Unchecked>,
@@ -27,28 +27,30 @@ pub struct Status {
     pub healing: Option<String>,
     /// A UUID in Kafka's 22-character base64 form.
     pub cluster_id: String,
-    /// `None` if the cluster is not Janus, or we are not authorized to query its controllers.
+    /// The metadata mode, `raft` or `zookeeper`. `None` if the cluster is not Janus, or we are not
+    /// authorized to query its controllers.
     pub mode: Option<String>,
-    /// Increases with every mode switch.
+    /// A counter that increases with every switch between ZooKeeper mode and raft mode.
     pub generation: Option<u32>,
     /// Feature levels and the build of each server. `None` unless the active controller reports
     /// them.
     pub features: Option<Features>,
     /// `HOST:PORT,...` for clients.
     pub bootstrap: String,
-    /// `None` while no controller is active.
+    /// The active controller, if there is one.
     pub controller: Option<ActiveController>,
-    /// `None` if no server describes the controllers.
+    /// The state of the controller quorum. `None` if no server describes it.
     pub quorum: Option<QuorumStatus>,
-    /// Sorted by ID.
+    /// The status of each broker, sorted by ID.
     pub brokers: Vec<BrokerStatus>,
-    /// Sorted by ID.
+    /// The status of each controller, sorted by ID.
     pub controllers: Vec<ControllerStatus>,
-    /// `None` if the cluster does not use ZooKeeper.
+    /// The status of the ZooKeeper ensemble, if the cluster uses one.
     pub zookeeper: Option<ZooKeeperStatus>,
     /// Local ZooKeeper servers that still run after a switch to another store.
     pub unused_zookeeper: Vec<ZooKeeperServerStatus>,
-    /// Includes internal topics. Like the counts below, `None` if no server returned metadata.
+    /// The number of topics, including internal ones. Like the counts below, `None` if no server
+    /// returned metadata.
     pub topics: Option<usize>,
     /// The total partition count.
     pub partitions: Option<usize>,
@@ -58,7 +60,7 @@ pub struct Status {
     pub offline: Option<usize>,
     /// `TOPIC-PARTITION` of the first offline partitions.
     pub offline_partitions: Vec<String>,
-    /// The first under-replicated partitions.
+    /// The names of the under-replicated partitions, truncated if there are many.
     pub under_replicated_partitions: Vec<String>,
     /// The first partitions below `min.insync.replicas`, which reject writes with `acks=all`.
     pub under_min_isr_partitions: Vec<String>,
@@ -92,15 +94,15 @@ pub struct BrokerStatus {
     pub host: String,
     /// The port for clients.
     pub port: u16,
-    /// `broker.rack`.
+    /// The broker's `broker.rack`, if set.
     pub rack: Option<String>,
-    /// `None` for a broker that is not local or does not run.
+    /// The process ID. `None` unless the broker is local and running.
     pub pid: Option<i32>,
     /// The broker epoch, which increases with every registration. `None` if it is not reported.
     pub epoch: Option<i64>,
     /// `HOST:PORT` of `/metrics`, `/healthz` and `/readyz`. Known only for a local cluster.
     pub metrics: Option<String>,
-    /// Partitions that it leads.
+    /// The number of partitions that the broker leads.
     pub leaders: usize,
     /// The number of replicas that it hosts, including leaders.
     pub replicas: usize,
@@ -113,7 +115,7 @@ pub struct BrokerStatus {
     pub disk_bytes: Option<u64>,
     /// A log directory that it cannot use.
     pub failed_directory: Option<PathBuf>,
-    /// The number of its stray logs. `None` if it does not report them.
+    /// The number of stray logs (kept on disk, but not served), if reported.
     pub strays: Option<usize>,
     /// Partitions that it stopped replicating because the leader lacks committed records.
     pub halted_replicas: Vec<String>,
@@ -136,7 +138,7 @@ pub enum BrokerState {
     Fenced,
     /// In controlled shutdown.
     Stopping,
-    /// No process.
+    /// The broker is not running.
     #[default]
     Down,
 }
@@ -159,12 +161,13 @@ pub struct ControllerStatus {
     pub log_end_offset: Option<i64>,
     pub last_fetch_timestamp_ms: Option<i64>,
     pub last_caught_up_timestamp_ms: Option<i64>,
-    /// Changes at every restart. `None` unless the active controller reports it.
+    /// The controller's incarnation ID, which changes at every restart. `None` unless the active
+    /// controller reports it.
     #[serde(skip)]
     pub incarnation: Option<metadata::Uuid>,
     /// `HOST:PORT` of its gRPC services.
     pub endpoint: String,
-    /// `None` for a controller that is not local or does not run.
+    /// The process ID. `None` unless the controller is local and running.
     pub pid: Option<i32>,
     /// `HOST:PORT` of `/metrics`, `/healthz` and `/readyz`. Known only for a local cluster.
     pub metrics: Option<String>,
@@ -203,6 +206,6 @@ pub struct ZooKeeperServerStatus {
     pub contact: Contact,
     /// `HOST:PORT` for its clients.
     pub endpoint: String,
-    /// `None` for a server that is not local or does not run.
+    /// The process ID. `None` unless the server is local and running.
     pub pid: Option<i32>,
 }

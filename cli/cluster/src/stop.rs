@@ -172,7 +172,8 @@ async fn leader_of(bootstrap: &Bootstrap, topic: &str, partition: i32) -> Result
     })
 }
 
-/// Controlled shutdown can move leadership only while a majority of the controllers is running.
+/// How long to wait for a graceful shutdown. Shorter if no majority of the controllers is running,
+/// because controlled shutdown cannot move leadership then.
 fn shutdown_timeout(state: &ClusterState) -> Duration {
     let controllers: Vec<bool> =
         state.of_role(Role::Controller).map(|server| server.is_alive()).collect();

@@ -127,8 +127,8 @@ pub struct OutdatedLine {
 }
 
 impl ClusterState {
-    /// Updates the mode from the controllers' store hints, because any `janus` process may have
-    /// switched it since the cluster was created.
+    /// Updates the metadata mode from the controllers' `coordination.json` files, because any
+    /// `janus` process may have switched it since the cluster was created.
     pub(super) fn follow_controllers(&mut self, data: &Path) {
         let hints = self.hints(data).filter_map(|(_, hint)| hint);
         let Some(newest) = hints.max_by_key(|hint| hint.generation) else { return };
@@ -144,8 +144,8 @@ impl ClusterState {
         self.prepares_ensemble = matches!(newest.target, Some(Store::ZooKeeper { .. }));
     }
 
-    /// Each controller's store hint from `coordination.json`. `None` if it has never recorded a
-    /// switch.
+    /// Reads each controller's `coordination.json`, which names the metadata store in use. `None`
+    /// for a controller that has never recorded a mode switch.
     fn hints(&self, data: &Path) -> impl Iterator<Item = (ServerId, Option<Hint>)> {
         self.of_role(Role::Controller).map(|server| {
             let path = server.id.folder(data).join("data").join("coordination.json");

@@ -94,7 +94,7 @@ pub struct ControllerView {
 }
 
 impl BrokerView {
-    /// `HOST:PORT`
+    /// The broker's address, as `HOST:PORT`.
     pub(super) fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
@@ -131,7 +131,8 @@ impl fmt::Display for PartitionView {
 }
 
 impl View {
-    /// From the controller's image. The first listener of a broker is the one for clients.
+    /// Builds the view from the controller's metadata image. Takes each broker's first listener as
+    /// its client listener.
     pub(super) fn of_image(image: &ClusterImage) -> Self {
         let broker = |broker: &metadata::Broker| {
             let listener = broker.listeners.first();
@@ -179,7 +180,7 @@ impl View {
         }
     }
 
-    /// From Metadata and DescribeCluster responses. Only the latter lists fenced brokers.
+    /// Builds the view from Metadata and DescribeCluster. Only the latter lists fenced brokers.
     pub(super) fn of_metadata(
         metadata: &MetadataResponse,
         cluster: Option<&DescribeClusterResponse>,
@@ -188,7 +189,7 @@ impl View {
         let named = named.map(|it| {
             (it.node_id, BrokerView::listed(&it.host, it.port, it.rack.as_deref(), false))
         });
-        // Metadata still names a broker for a moment after it was fenced. DescribeCluster is exact.
+        // Prefer DescribeCluster, because Metadata briefly keeps listing a fenced broker.
         let brokers: BTreeMap<i32, BrokerView> =
             named.chain(cluster.into_iter().flat_map(|it| Self::of_cluster(it).brokers)).collect();
         let is_unfenced = |id: &i32| brokers.get(id).is_some_and(|it| !it.fenced);
@@ -252,7 +253,7 @@ pub(super) async fn describe_cluster(
     Ok(None)
 }
 
-/// -1 stands for an unknown offset or time.
+/// Converts the protocol's -1, an unknown offset or time, to `None`.
 fn known(value: i64) -> Option<i64> {
     Some(value).filter(|value| *value >= 0)
 }
@@ -277,7 +278,8 @@ impl QuorumView {
     pub async fn fetch(client: &mut Client) -> Result<Option<Self>> {
         let response = match client.call_controller(&Self::request()).await {
             Ok(response) => Ok(response),
-            // Without an active controller, the metadata may still name a broker that is down.
+            // Fall back to any broker: without an active controller, the metadata's controller ID
+            // may name a broker that is down.
             Err(_) => client.call(&Self::request()).await,
         };
         Ok(response.ok().as_ref().and_then(Self::of))
@@ -347,7 +349,8 @@ impl QuorumView {
                 .iter()
                 .zip(silent)
                 .map(|(voter, is_silent)| {
-                    // In ZooKeeper mode, the offset is that of the ensemble.
+                    // Only raft voters have their own log. In ZooKeeper mode, the reported offset
+                    // is the ensemble's.
                     let has_log =
                         !voter.replica_directory_id.is_nil() || voter.last_fetch_timestamp >= 0;
                     let view = ControllerView {

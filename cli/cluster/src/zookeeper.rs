@@ -30,7 +30,8 @@ const JVM: [&str; 7] = [
 ];
 /// The file in a server's directory that names the ZooKeeper with which it first started.
 const INSTALLATION: &str = "installation";
-/// The minimum session timeout is two ticks, so failures can be detected after a second.
+/// ZooKeeper's `tickTime`. The minimum session timeout is two ticks, so failures can be detected
+/// after a second.
 const TICK_MS: u32 = 500;
 /// The request timeout. A paused server never responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -48,8 +49,8 @@ pub fn can_start_zookeeper() -> bool {
     search.zookeeper().is_ok() && search.java().is_ok()
 }
 
-/// The program and its arguments. Records the installation, and writes the logging configuration
-/// if it needs one.
+/// Builds a ZooKeeper server's command line. Also records which installation it uses, and writes a
+/// logging configuration if needed.
 pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>)> {
     let search = Search::of_this_process();
     let record = id.folder(data).join(INSTALLATION);
@@ -118,7 +119,7 @@ fn configuration(server: &Server, cluster: &ClusterState, directory: &Path) -> S
     set("dataDir", &directory.display());
     set("clientPort", &server.port);
     set("clientPortAddress", &"127.0.0.1");
-    // The default of 20 ticks is below Kafka's session timeout of 18 s.
+    // Raise the limit, because the default of 20 ticks is below Kafka's 18 s session timeout.
     set("maxSessionTimeout", &60_000);
     set("maxClientCnxns", &0);
     set("admin.enableServer", &false);

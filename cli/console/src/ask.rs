@@ -159,7 +159,7 @@ impl Observer {
         })
     }
 
-    /// Each query gets its own client, so that queries do not block each other.
+    /// Creates a client for one query, so that queries do not block each other.
     pub(crate) async fn client(&self) -> Result<Client> {
         let layout = self.known().layout.clone();
         let known = layout.brokers.values().map(|it| it.address.clone());

@@ -30,7 +30,7 @@ pub(crate) enum Change {
         /// If absent, the partition is chosen from the key, as producers do.
         partition: Option<i32>,
         key: Option<String>,
-        /// `None` is a tombstone.
+        /// The record value, or `None` for a tombstone.
         value: Option<String>,
         #[serde(default)]
         headers: Vec<(String, String)>,
@@ -42,7 +42,7 @@ pub(crate) enum Change {
         #[serde(default)]
         configs: BTreeMap<String, String>,
     },
-    /// A `null` value resets a config to its default.
+    /// Alters configs. A `null` value resets a config to its default.
     Configure {
         topic: String,
         configs: BTreeMap<String, Option<String>>,

@@ -17,7 +17,7 @@ const SAME_CHANGE_MS: u64 = 30_000;
 pub struct Event {
     /// Milliseconds since 1970.
     pub at_ms: u64,
-    /// A sentence without a full stop.
+    /// The event's description, without a final full stop.
     pub text: String,
     /// Whether it reports a failure.
     pub bad: bool,
@@ -42,7 +42,7 @@ pub(crate) enum Source {
     Only,
 }
 
-/// The newest first.
+/// The console's recent events, the newest first.
 #[derive(Debug, Default)]
 pub(crate) struct EventList(VecDeque<(Source, Event)>);
 

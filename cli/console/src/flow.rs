@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The number of samples kept: two minutes at one per second.
 pub(crate) const STEPS_MAX: usize = 120;
-/// Groups commit only every few seconds, so a shorter window would make their rate spiky.
+/// The window over which the consume rate is averaged. Groups commit only every few seconds, so a
+/// shorter one would make the rate spiky.
 const READ_WINDOW_MS: u64 = 10_000;
 /// The window over which lag growth is measured.
 const TREND_WINDOW_MS: u64 = 20_000;
 const HISTORY_MS: u64 = 120_000;
-/// Records per second of a busy partition. In a slower one, the usual pause between records would
-/// count as outage.
+/// The records per second from which a partition counts as busy. Only busy partitions are used to
+/// time an outage, because in slower ones a normal pause would look like one.
 const BUSY_RATE: u64 = 10;
 
 /// The produce rate of one topic.

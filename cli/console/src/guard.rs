@@ -6,9 +6,9 @@
 /// The parts of an HTTP request that the guard checks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Visitor<'a> {
-    /// `Host`
+    /// The `Host` header.
     pub host: &'a str,
-    /// `Origin`, where the browser sends it.
+    /// The `Origin` header, if the browser sent one.
     pub origin: Option<&'a str>,
     /// `Sec-Fetch-Site`: how the requesting page's origin relates to ours.
     pub site: Option<&'a str>,
@@ -30,7 +30,7 @@ pub(crate) enum Refusal {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Guard {
-    /// `None` if only requests from this machine are accepted.
+    /// The access token that requests must carry. `None` accepts only local requests.
     pub token: Option<String>,
 }
 
@@ -56,7 +56,7 @@ impl Guard {
     }
 }
 
-/// Ignores the port, because it may be forwarded.
+/// Whether a `Host` header names this machine. Ignores the port, which may be forwarded.
 fn is_this_machine(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|it| it.is_ascii_digit()) => name,

@@ -40,7 +40,7 @@ fn headline(sign: Sign, verdict: String, sentence: impl Into<String>) -> Headlin
     Headline { sign, verdict, sentence: sentence.into() }
 }
 
-/// Never empty. The first headline has the severity of the overall verdict.
+/// Builds the health headlines, at least one. The first has the cluster's overall severity.
 pub(crate) fn headlines(watch: &Watch) -> Vec<Headline> {
     let Some(status) = &watch.status else {
         return vec![match &watch.status_error {
@@ -148,7 +148,8 @@ impl Watch {
             _ => Sign::No,
         };
         if found.is_empty() {
-            // Make no claim if an empty group has lag, because its consumers may never return.
+            // Omit "no group is falling behind" if an empty group has lag, because its consumers
+            // may never return.
             let all_read = groups.iter().all(|it| it.lag == 0 || it.state != "Empty");
             let groups = if all_read { ", and no group is falling behind" } else { "" };
             found.push(format!("All replicas are in sync{groups}."));

@@ -21,7 +21,7 @@ pub(crate) struct Layout {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Broker {
-    /// `HOST:PORT`
+    /// The broker's address, as `HOST:PORT`.
     pub address: String,
     pub rack: Option<String>,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Topic {
     pub id: Uuid,
     /// Whether it is an internal topic.
     pub internal: bool,
-    /// Sorted by partition index.
+    /// The topic's partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
 
@@ -49,7 +49,7 @@ impl Layout {
             let address = format!("{}:{}", it.host, it.port);
             (it.node_id, Broker { address, rack: it.rack.as_ref().map(ToString::to_string) })
         });
-        // A topic that is being deleted or created may have an error instead of partitions.
+        // Skip topics with an error, such as those being created or deleted.
         let topics = response.topics.iter().filter(|it| it.error_code == 0);
         let topics = topics.filter_map(|it| Some((it.name.as_deref()?.into(), Topic::of(it))));
         Self {

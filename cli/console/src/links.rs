@@ -96,7 +96,7 @@ pub(crate) struct AnyLink {
 }
 
 impl AnyLink {
-    /// `bootstrap`: `HOST:PORT,...`
+    /// Creates a link to each bootstrap server, without connecting yet.
     pub(crate) fn new(bootstrap: &Bootstrap, timeout: Duration) -> Self {
         let credentials = bootstrap.credentials.clone();
         let addresses = bootstrap.split(',').map(str::trim).filter(|it| !it.is_empty());

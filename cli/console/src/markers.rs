@@ -7,13 +7,15 @@ use client::lag::{self, Backlog};
 use crate::links::Links;
 use crate::watch::{Committed, Watch};
 
-/// The small backlogs of the last round, with their number of markers if it is known.
+/// The short unconsumed offset ranges of the last poll, each with its number of transaction
+/// markers, if known.
 #[derive(Default)]
 pub(crate) struct Markers(BTreeMap<Backlog, Option<i64>>);
 
 impl Markers {
-    /// Advances committed offsets by the known markers. Returns, by leader, the backlogs to count:
-    /// only those that have lasted a round, so that active groups cause no fetches.
+    /// Advances committed offsets by the known number of transaction markers. Returns, by leader,
+    /// the offset ranges whose markers must still be counted. Only ranges unchanged since the last
+    /// poll qualify, so that active groups cause no fetches.
     pub(crate) fn skip(
         &mut self,
         groups: &mut BTreeMap<String, Committed>,

@@ -1,4 +1,4 @@
-//! The live switch of the mode of a cluster on this machine.
+//! Switches a running local cluster between ZooKeeper mode and raft mode.
 //!
 //! Runs `janus mode switch`, so that there is one implementation with one set of checks.
 
@@ -17,7 +17,7 @@ use crate::watch::Switching;
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Observer {
-    /// Returns once the cluster runs in the target mode.
+    /// Switches the metadata mode, and waits until the cluster runs in the new one.
     pub(crate) async fn switch_mode(&self, to: Mode) -> Result<String> {
         let cluster = self.local.as_ref().context("this action requires a local cluster")?;
         let begun = Switching { to, began_ms: now_ms(), status: None, result: None, problem: None };

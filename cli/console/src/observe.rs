@@ -34,7 +34,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// this limits each poller to half a percent of one broker core.
 const BACKOFF_FACTOR: u32 = 200;
 const POLL_BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// The minimum interval between views. Without events, one is published every second.
+/// The minimum interval between display updates. Without events, there is one every second.
 const FRAME: Duration = Duration::from_millis(50);
 const SECOND: Duration = Duration::from_secs(1);
 /// The polling interval during a failover.
@@ -42,8 +42,8 @@ const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between connection attempts to a broker that is down.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// A secured listener reports a connection that is silent for `janus.handshake.timeout.ms` as a
-/// failed login.
+/// How long an idle liveness connection to a secured listener stays open. The broker would report
+/// one that is silent for `janus.handshake.timeout.ms` as a failed login.
 const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// The backoff for a cluster that does not serve events to this user.
@@ -66,7 +66,7 @@ pub struct Observer {
     /// Triggers a metadata refresh when a broker goes down.
     broker_down: Notify,
     probe: tokio::sync::Mutex<Probe>,
-    /// The brokers or partitions have changed, so the health may have too.
+    /// Triggers a health check when brokers or partitions change.
     changed: Notify,
     shop: Mutex<Option<Arc<Value>>>,
     pub(crate) switching: Mutex<Option<Switching>>,
@@ -74,7 +74,7 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// `bootstrap`: `HOST:PORT,...` of any cluster.
+    /// Creates an observer for the Kafka cluster at `bootstrap`.
     pub fn new(bootstrap: Bootstrap, local: Option<LocalCluster>) -> Arc<Self> {
         let probe = local.clone().map_or_else(|| Probe::remote(&bootstrap, None), Probe::local);
         Self::with_probe(bootstrap, local, probe)
@@ -193,7 +193,7 @@ impl Observer {
         }
     }
 
-    /// Polls the active controller's flight recorder.
+    /// Polls the active controller for the cluster events that it has recorded.
     async fn read_events(&self) {
         let mut links = AnyLink::new(&self.bootstrap, RESPONSE_TIMEOUT);
         let mut pause = EVENTS_INTERVAL;

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::flow::Flow;
 use crate::layout::{Layout, TopicPartition};
 
-/// Only partitions that were busy this recently show when writes resume.
+/// A partition is watched for resumed writes only if it had steady traffic this recently.
 const BUSY_MS: u64 = 3_000;
 /// How long polling stays fast after a broker fails.
 const URGENT_MS: u64 = 15_000;

@@ -94,7 +94,7 @@ fn everywhere() -> Vec<Part> {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ReadMessage {
-    /// In the order in which they are shown.
+    /// The next records, in display order.
     Records(Vec<Shown>),
     /// The number of records read so far, and the total.
     Progress {
@@ -115,7 +115,7 @@ pub(crate) enum ReadMessage {
 pub(crate) struct Shown {
     pub partition: i32,
     pub offset: i64,
-    /// Milliseconds since 1970; -1: the producer gave none.
+    /// The record timestamp in milliseconds, or -1 if the producer set none.
     pub at_ms: i64,
     /// Whether the timestamp type is `LogAppendTime`.
     pub by_log: bool,
@@ -216,7 +216,7 @@ pub(crate) async fn read(observer: &Observer, wanted: &Wanted, told: &Sender<Rea
         _ => reader.browse(told).await,
     };
     if let Err(error) = end {
-        // The browser may have disconnected.
+        // Ignore a failed send, because the browser may have disconnected.
         let _ = told.send(ReadMessage::Failed(format!("{error:#}"))).await;
     }
 }
@@ -385,7 +385,8 @@ impl<'a> Reader<'a> {
                 left.iter().map(|(id, it)| (*id, window(it))).collect();
             let mut found = self.read_windows(&windows).await?;
             if found.is_empty() {
-                // An aborted transaction or compaction may leave a long gap.
+                // Widen the window, because an aborted transaction or compaction may leave a long
+                // offset gap.
                 step = SEARCH_WINDOW.min(step * 2);
             }
             in_time(&mut found, backwards);

@@ -35,7 +35,7 @@ use crate::guard::{Guard, Refusal, Visitor};
 use crate::observe::Observer;
 use crate::read::{Wanted, read};
 
-/// A browser opens several connections per page.
+/// The maximum number of HTTP connections. A browser opens several per page.
 const CONNECTIONS_MAX: usize = 128;
 /// The limit on connections without a successful request. A new one evicts the oldest.
 const PENDING_MAX: usize = 256;
@@ -45,7 +45,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The timeout of one query from the page.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A small buffer, so that a slow browser applies backpressure to the reader.
+/// How many JSON lines a record stream buffers. Small, so that a slow browser applies backpressure.
 const LINES_MAX: usize = 4;
 const COOKIE_NAME: &str = "janus-console";
 /// The Content-Security-Policy: no other origins, and no scripts or styles except the assets below.
@@ -97,7 +97,7 @@ const PAGE: Asset = Asset {
 const MARKS: &str = include_str!("../../style/marks.svg");
 
 impl Asset {
-    /// A debug build reads the file, so that a page can be worked on without compiling.
+    /// The asset's content. Debug builds read it from disk, so that edits need no recompilation.
     fn read(&self) -> Cow<'static, str> {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(self.path);
         match cfg!(debug_assertions).then(|| std::fs::read_to_string(file)) {
@@ -191,7 +191,7 @@ pub async fn serve(address: Address, observer: Arc<Observer>, changes: bool) {
             let mut server = auto::Builder::new(TokioExecutor::new()).http1_only();
             server.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
             tokio::select! {
-                // A browser may disconnect at any time.
+                // Ignore connection errors, because a browser may disconnect at any time.
                 _ = server.serve_connection(TokioIo::new(stream), service) => {}
                 (_, None) = async { (slot.await, permit.get()) } => {}
             }

@@ -7,7 +7,8 @@ use serde::Serialize;
 const SOURCE_DEFAULT: i8 = 5;
 /// The protocol's code for the type of a password.
 const TYPE_PASSWORD: i8 = 9;
-/// Other Kafka-compatible brokers may not mark their secrets as sensitive.
+/// Configs with these name suffixes are hidden, because other Kafka-compatible brokers may not mark
+/// their secrets as sensitive.
 const SECRET_SUFFIXES: [&str; 4] = ["password", "secret", "jaas.config", "keystore.key"];
 
 #[derive(Debug, Serialize)]
@@ -22,7 +23,7 @@ pub(crate) struct ConfigRow {
 }
 
 impl ConfigRow {
-    /// Sorted by name.
+    /// Converts DescribeConfigs entries for display, sorted by name.
     pub(crate) fn all(configs: &[DescribeConfigsResourceResult]) -> Vec<Self> {
         let mut rows: Vec<Self> = configs.iter().map(Self::of).collect();
         rows.sort_by(|a, b| a.name.cmp(&b.name));

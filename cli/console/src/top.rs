@@ -18,9 +18,9 @@ const EVENTS_MIN: usize = 3;
 /// The size and capabilities of the output terminal.
 #[derive(Clone, Copy, Debug)]
 pub struct Screen {
-    /// Longer lines are truncated.
+    /// The terminal width. Longer lines are truncated.
     pub columns: usize,
-    /// Further lines are omitted.
+    /// The terminal height. Further lines are omitted.
     pub rows: usize,
     /// Whether anything may be bold or coloured.
     pub color: bool,

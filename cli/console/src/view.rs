@@ -25,7 +25,7 @@ const GROUPS_MAX: usize = 5;
 /// A cluster at a glance.
 #[derive(Clone, Debug, Serialize)]
 pub struct View {
-    /// Milliseconds since 1970.
+    /// When this view was built, in milliseconds since 1970.
     pub at_ms: u64,
     /// The cluster ID from the metadata.
     pub cluster_id: Option<String>,
@@ -41,7 +41,7 @@ pub struct View {
     pub silent: bool,
     /// The metadata mode and the active controller.
     pub coordination: ControllerState,
-    /// Sorted by ID.
+    /// One row per broker, sorted by ID.
     pub brokers: Vec<BrokerRow>,
     /// The total number of partitions.
     pub partitions: usize,
@@ -61,20 +61,20 @@ pub struct View {
     pub topics: Vec<TopicRow>,
     /// The total number of topics.
     pub topics_all: usize,
-    /// The newest first.
+    /// Recent cluster events, the newest first.
     pub events: Vec<Event>,
-    /// What else the page shows: the online shop of `janus demo`.
+    /// A snapshot of the online shop, while `janus demo` runs.
     pub shop: Option<Arc<Value>>,
 }
 
 /// Produce and consume rates over time.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Series {
-    /// Milliseconds since 1970.
+    /// The time of each sample, in milliseconds since 1970.
     pub at_ms: Vec<u64>,
     /// Records produced per second.
     pub written: Vec<u32>,
-    /// Records that groups have committed, on average over ten seconds.
+    /// Records consumed per second, from committed offsets, averaged over ten seconds.
     pub read: Vec<u32>,
 }
 
@@ -89,13 +89,13 @@ pub struct BrokerRow {
     pub cut_off: bool,
     /// `HOST:PORT` for clients, while it serves.
     pub address: Option<String>,
-    /// `broker.rack`.
+    /// The broker's `broker.rack`, if set.
     pub rack: Option<String>,
     /// Partitions that it leads.
     pub leads: usize,
-    /// Partitions that it follows in sync.
+    /// The number of partitions for which the broker is an in-sync follower.
     pub follows: usize,
-    /// Its replicas that are not in sync.
+    /// The number of the broker's replicas that are out of sync.
     pub lacks: usize,
     /// The size of its replicas. `None` if not reported.
     pub size_bytes: Option<u64>,
@@ -111,7 +111,7 @@ pub struct BrokerRow {
 pub struct Map {
     /// The broker that each letter position refers to.
     pub brokers: Vec<i32>,
-    /// By topic, with the partitions in their order.
+    /// Each topic's name, with one string of replica state letters per partition.
     pub topics: Vec<(Arc<str>, Vec<String>)>,
     /// Partitions that are not shown.
     pub left_out: usize,
@@ -139,7 +139,7 @@ pub struct TopicRow {
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupRow {
     pub name: String,
-    /// `Stable`, `Empty`, ...
+    /// The group state, such as `Stable` or `Empty`.
     pub state: String,
     /// The records between the committed offsets and the end offsets.
     pub lag: i64,
@@ -378,7 +378,7 @@ impl Watch {
                 .skip(flow.rates.len() - steps)
                 .map(|it| it.round() as u32)
                 .collect(),
-            // The consume rate has no per-topic history.
+            // Report only the current consume rate, because past rates are not kept per topic.
             read: vec![read.round() as u32],
         }
     }

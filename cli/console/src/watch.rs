@@ -63,7 +63,7 @@ pub(crate) struct Committed {
 pub struct ControllerState {
     /// `raft` or `zookeeper`.
     pub mode: Option<String>,
-    /// Increases with every mode switch.
+    /// A counter that increases with every switch between ZooKeeper mode and raft mode.
     pub generation: Option<u32>,
     /// The active controller.
     pub controller: Option<i32>,
@@ -261,7 +261,7 @@ impl Watch {
             }
         }
         if *self.layout == layout {
-            // A broker may have restarted without any change in the metadata.
+            // Update the outages now, because a broker can restart without any metadata change.
             self.follow_outages(now_ms);
             return was_silent.is_some();
         }
@@ -287,7 +287,7 @@ impl Watch {
     /// Records events for the differences between the old and the new metadata.
     fn compare(&mut self, now_ms: u64, old: &Arc<Layout>, new: &Layout) {
         for broker in old.brokers.keys().filter(|id| !new.brokers.contains_key(id)) {
-            // Only the old metadata shows which partitions the broker led.
+            // Swap in the old metadata, because only it shows which partitions the broker led.
             let now = std::mem::replace(&mut self.layout, old.clone());
             self.lose(now_ms, *broker);
             self.layout = now;

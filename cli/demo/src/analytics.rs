@@ -84,7 +84,7 @@ pub struct ProductSales {
 pub struct AnalyticsReport {
     /// Events seen.
     pub events: u64,
-    /// The average over the run.
+    /// The average event rate over the run.
     pub events_per_second: f64,
     pub clicks: u64,
     pub cart_additions: u64,
@@ -289,7 +289,7 @@ impl Funnel {
     }
 }
 
-/// Rounded to cents.
+/// Rounds an amount to cents.
 pub(crate) fn cents(amount: f64) -> f64 {
     (amount * 100.0).round() / 100.0
 }

@@ -70,7 +70,7 @@ pub enum Action {
         /// The product and its quantity.
         item: Item,
     },
-    /// Paid.
+    /// Completed a purchase.
     Transaction {
         /// Everything that was bought together.
         items: Vec<Item>,

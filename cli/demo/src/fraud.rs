@@ -36,7 +36,7 @@ const THRESHOLD: f64 = 2.5;
 /// The resolution of the event timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Times {
-    /// To the minute or better.
+    /// Timestamps are precise to the minute or better.
     Exact,
     /// Dates only, which disables the signals that need the time of day.
     DaysOnly,
@@ -76,7 +76,7 @@ pub struct Alert {
 pub struct Detector {
     times: Times,
     customers: HashMap<String, Habits>,
-    /// The amounts of all customers.
+    /// Statistics of the purchase amounts of all customers.
     shop: Amounts,
     seen: u64,
     flagged: u64,

@@ -22,14 +22,14 @@ use lab::publisher::RunClock;
 use crate::event::{Published, Topic};
 use crate::ledger::{Ledger, RecordPosition};
 
-/// Members of each group.
+/// The number of consumers in each group.
 const MEMBERS: usize = 2;
 
 /// Processes one event, given its position in the log and the second of the run in which it
 /// arrived.
 type Observe<C> = fn(&mut C, &Published, RecordPosition, u64);
 
-/// How the three groups connect.
+/// The client settings and run state that the demo's three consumer groups share.
 #[derive(Clone)]
 pub(crate) struct GroupSetting {
     pub bootstrap: Bootstrap,
@@ -115,7 +115,7 @@ impl<C: Send + 'static> Group<C> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Calls `look` with the core's current state.
+    /// Calls `look` with the current state of the group's event processor.
     pub(crate) fn with_core<T>(&self, look: impl FnOnce(&C) -> T) -> T {
         look(&self.state().core)
     }
@@ -209,7 +209,7 @@ impl<C> Member<C> {
                 let place = RecordPosition { topic, partition, offset };
                 (self.observe)(&mut state.core, &published, place, second);
             }
-            // A record from an earlier run.
+            // Skip records that an earlier run of the demo produced.
             Some(_) => {}
             None => state.unreadable += 1,
         }

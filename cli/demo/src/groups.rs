@@ -30,7 +30,7 @@ const LAST_ALERTS: usize = 3;
 pub(crate) struct FraudDesk {
     pub detector: Detector,
     flagged: Vec<u64>,
-    /// The newest first.
+    /// The latest fraud alerts, the newest first.
     pub last_alerts: VecDeque<String>,
 }
 

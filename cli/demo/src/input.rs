@@ -61,7 +61,7 @@ pub enum InputError {
     #[error("{path}, line {line}: {problem}")]
     Row {
         path: PathBuf,
-        /// Counted from 1, the header included.
+        /// The line number, counting from 1 and including the header.
         line: u64,
         /// What is wrong.
         problem: String,
@@ -74,7 +74,7 @@ pub enum InputError {
 /// Format options from the user. Anything unspecified is detected.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Hints<'a> {
-    /// `customer=COLUMN,time=COLUMN,...`
+    /// The column mapping from `--map`: `customer=COLUMN,time=COLUMN,...`.
     pub map: Option<&'a str>,
     /// The decimal mark of all numeric columns.
     pub decimal_mark: Option<DecimalMark>,

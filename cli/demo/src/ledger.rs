@@ -36,9 +36,9 @@ struct Entry {
     partition: u16,
     fate: Fate,
     duplicated: bool,
-    /// -1: not known.
+    /// The offset in the broker's acknowledgement, or -1 if unknown.
     acknowledged_offset: i64,
-    /// The offset at which the verifying read found it, -1 before that.
+    /// The offset at which the final read of the log found the event, or -1 until then.
     found_offset: i64,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Ledger {
     unread: BTreeSet<(Topic, i32)>,
 }
 
-/// The totals after the verifying read.
+/// The delivery totals, from comparing the acknowledgements with a final read of the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Balance {
     pub acknowledged: u64,
@@ -139,7 +139,7 @@ impl Ledger {
             .count() as u64
     }
 
-    /// Acknowledged events of these topics.
+    /// Counts the acknowledged events of these topics.
     pub(crate) fn acknowledged_in(&self, topics: &[Topic]) -> u64 {
         self.entries
             .iter()
@@ -147,7 +147,7 @@ impl Ledger {
             .count() as u64
     }
 
-    /// The verifying read found an event of this run.
+    /// Records where the final read of the log found an event of this run.
     pub(crate) fn found(&mut self, sequence: Option<u64>, place: RecordPosition) {
         let entry =
             sequence.and_then(|sequence| self.entries.get_mut(sequence as usize)).filter(|entry| {

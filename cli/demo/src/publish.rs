@@ -38,8 +38,8 @@ impl Source {
     }
 }
 
-/// The partition counts of the three topics. Write gap tracking numbers their partitions
-/// consecutively.
+/// The partition counts of the three topics. To measure write stalls, all their partitions are
+/// numbered consecutively.
 #[derive(Debug, Clone)]
 pub(crate) struct Partitions(pub [i32; 3]);
 

@@ -14,11 +14,11 @@ pub(crate) struct Readback {
     partitions: HashMap<(Topic, i32), Partition>,
     /// A bit for each event that was read.
     seen: Vec<u64>,
-    /// Acknowledged, and read.
+    /// The number of acknowledged events that were consumed.
     pub read: u64,
-    /// Acknowledged, but missing at its offset.
+    /// The number of acknowledged events that were missing at their offsets.
     pub lost: u64,
-    /// Read at two offsets.
+    /// The number of events that were consumed at two offsets.
     pub doubled: u64,
 }
 
@@ -26,9 +26,9 @@ pub(crate) struct Readback {
 struct Partition {
     /// One more than the last offset that was read.
     position: i64,
-    /// Acknowledged, and still to be read.
+    /// The offsets that were acknowledged but not yet consumed.
     awaited: BTreeSet<i64>,
-    /// Read before the acknowledgement arrived.
+    /// The offsets that were consumed before their acknowledgement arrived.
     early: BTreeSet<i64>,
 }
 

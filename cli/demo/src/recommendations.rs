@@ -40,9 +40,9 @@ pub struct Pair {
     pub product: String,
     /// The second product.
     pub with: String,
-    /// Purchases with both.
+    /// The number of purchases that contain both products.
     pub together: u64,
-    /// How many times more often than chance.
+    /// How many times more often the two are bought together than chance predicts.
     pub lift: f64,
 }
 
@@ -51,9 +51,9 @@ pub struct Pair {
 pub struct Offer {
     /// The other product.
     pub product: String,
-    /// Purchases with both.
+    /// The number of purchases that contain both products.
     pub together: u64,
-    /// How many times more often than chance.
+    /// How many times more often the two are bought together than chance predicts.
     pub lift: f64,
 }
 
@@ -70,9 +70,9 @@ pub struct ProductOffers {
 pub struct RecommendationsReport {
     /// Purchases seen.
     pub purchases: u64,
-    /// Different pairs in memory.
+    /// The number of distinct product pairs being counted.
     pub pairs: u64,
-    /// The pairs that stand out most.
+    /// The product pairs whose joint purchases exceed chance most significantly.
     pub top: Vec<Pair>,
     /// For the products bought most often: what to offer with them.
     pub bought_together: Vec<ProductOffers>,

@@ -31,8 +31,8 @@ pub struct FaultReport {
     pub fault: String,
     /// When it happened, in seconds of the run.
     pub at_second: f64,
-    /// Over all partitions, the longest time from the intended send time of the oldest record
-    /// unacknowledged after the fault to the first acknowledgement.
+    /// The longest write stall of any partition after the fault: from the scheduled send time of
+    /// its oldest unacknowledged record to the first acknowledgement.
     pub write_gap_ms: u64,
     /// The partition that waited longest.
     pub partition: Option<String>,
@@ -85,12 +85,12 @@ pub struct Report {
     pub cancelled: bool,
     /// The faults, in order.
     pub faults: Vec<FaultReport>,
-    /// The three groups.
+    /// The results of the three consumer groups.
     pub groups: Vec<GroupReport>,
     pub analytics: AnalyticsReport,
     pub recommendations: RecommendationsReport,
     pub fraud: FraudReport,
-    /// The producer settings, which affect the write gaps.
+    /// The producer settings, which affect how long writes stall after a fault.
     pub client: BTreeMap<String, String>,
     /// Additional notes.
     pub remarks: Vec<String>,

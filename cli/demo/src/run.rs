@@ -47,18 +47,18 @@ const AFTER_LAST_FAULT: f64 = 1.3;
 /// The minimum run time after the last fault has ended, to show whether writes recover.
 const OPEN_AFTER_FAULTS: Duration = Duration::from_secs(1);
 
-/// How long the verifying read may take.
+/// The timeout for reading all topics back at the end of the run.
 const VERIFY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The least time that the verifying read has for one topic.
+/// The minimum time allowed for reading one topic back at the end of the run.
 const TOPIC_LIMIT_MIN: Duration = Duration::from_secs(10);
 
 /// The configuration of a run.
 pub struct Options {
     /// `HOST:PORT,...` of any Kafka cluster.
     pub bootstrap: Bootstrap,
-    /// How long events are published, or longer until the last fault is done; None for until
-    /// cancelled, or the end of the file.
+    /// How long to produce, extended until the last fault is done. `None` runs until cancellation
+    /// or the end of the input file.
     pub seconds: Option<u64>,
     /// A file to replay instead of generating shoppers; see [`input::inspect`].
     pub input: Option<input::Plan>,
@@ -382,7 +382,7 @@ impl Shop {
             cancelled: day.cancelled,
             unread,
             faults: day.faults,
-            // The first phase is the time before the first fault.
+            // Skip the first write stall measurement, which covers the time before any fault.
             gaps: day.gaps.into_iter().skip(1).collect(),
             partition_name: &|slot| self.partitions.name(slot),
             groups: group_reports,

@@ -20,7 +20,7 @@ const LAST_EVENTS: usize = 6;
 pub struct Happening {
     /// The customer ID.
     pub customer: String,
-    /// `looked at`, `put into the cart`, `bought`
+    /// The action's verb: `looked at`, `put into the cart` or `bought`.
     pub did: &'static str,
     /// Names of products, and what a purchase cost.
     pub what: String,
@@ -30,7 +30,7 @@ pub struct Happening {
 pub(crate) struct SalesDesk {
     pub analytics: Analytics,
     readback: Arc<Mutex<Readback>>,
-    /// The newest first.
+    /// The latest customer actions, the newest first.
     pub last: VecDeque<Happening>,
     /// Customer and product of the last purchase.
     pub buyer: Option<(String, String)>,

@@ -32,7 +32,7 @@ pub(crate) struct Evidence<'a> {
     /// Which partitions could not be verified, in words.
     pub unread: Vec<String>,
     pub faults: Vec<FaultOutcome>,
-    /// One for each fault that was begun, in order.
+    /// The longest write stall after each fault that was started, in order.
     pub gaps: Vec<PhaseGap>,
     pub partition_name: &'a dyn Fn(usize) -> String,
     pub groups: Vec<GroupReport>,
@@ -85,7 +85,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// Only faults that were started have a write gap.
+    /// Builds a report for each fault, with the write stall that followed if it was started.
     fn fault_reports(&self) -> Vec<FaultReport> {
         let mut gaps = self.gaps.iter();
         self.faults
@@ -131,7 +131,8 @@ impl Evidence<'_> {
                 fault.fault
             ));
         }
-        // Where partitions could not be read, the groups could not read them either.
+        // Count group lag as a failure only if all partitions were readable, because otherwise the
+        // groups could not catch up.
         if self.unread.is_empty() {
             broken.extend(self.groups_behind());
         }

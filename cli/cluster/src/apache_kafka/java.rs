@@ -75,7 +75,7 @@ pub(super) fn format(
 ) -> CommandLine {
     let flags = ["-Xmx128m"].iter().chain(&SMALL).map(ToString::to_string).collect();
     let file = id.properties(folder).display().to_string();
-    // A single argument, because a cluster ID may begin with a dash.
+    // Join the option and its value with `=`, because a cluster ID may begin with a dash.
     let id_option = format!("--cluster-id={cluster_id}");
     let words = [STORAGE_TOOL, "format", &id_option, "--config", &file];
     java(options, flags, id, folder, &words)

@@ -113,7 +113,7 @@ impl KafkaRelease {
 }
 
 impl KafkaOptions {
-    /// Three brokers, and three controllers or ZooKeeper servers.
+    /// The default options: three brokers, and three controllers or ZooKeeper servers.
     pub fn new(release: KafkaRelease) -> Self {
         Self {
             release,
@@ -373,7 +373,7 @@ impl Drop for KafkaCluster {
     fn drop(&mut self) {
         let processes = || self.servers.iter().filter_map(|server| server.process.as_ref());
         for process in processes() {
-            // The process may have exited already.
+            // Ignore the error, because the process may have exited already.
             let _ = process.signal(Signal::KILL);
         }
         // Wait for the processes to exit, because the caller may delete their directory next.

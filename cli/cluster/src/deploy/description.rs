@@ -10,14 +10,15 @@ use crate::secure::check_host;
 use crate::{Mode, Status, Usage};
 
 pub(super) const FIRST_CONTROLLER_ID: usize = 101;
-/// Broker IDs are positions in the host list, and must stay below the first controller ID, 101.
+/// The maximum number of hosts. Broker IDs are positions in the host list, and must stay below the
+/// first controller ID, 101.
 const HOSTS_MAX: usize = 100;
 
 /// The arguments of `janus deploy init`.
 #[derive(Debug)]
 pub struct Wanted {
     pub hosts: Vec<String>,
-    /// Empty, or one for each host.
+    /// The `broker.rack` of each host, or empty for no racks.
     pub racks: Vec<String>,
     pub mode: Option<Mode>,
     pub secure: bool,
@@ -51,7 +52,7 @@ pub struct Deployment {
     /// The hosts that run a ZooKeeper server. They may exist in raft mode, for a switch.
     #[serde(default)]
     pub ensemble_hosts: Vec<String>,
-    /// Replaces the chroot `/janus` on the ensemble hosts.
+    /// A custom `zookeeper.connect`. Defaults to `ensemble_hosts` with the chroot `/janus`.
     #[serde(default)]
     pub zookeeper_connect: Option<String>,
     /// The SASL settings of `zoo.cfg`, derived from the JAAS file.
@@ -235,7 +236,7 @@ impl Deployment {
         differences
     }
 
-    /// Returns `wanted` in the order of the hosts.
+    /// Sorts the host names in `wanted` into deployment order. Rejects unknown or repeated names.
     fn known(&self, flag: &str, wanted: &[String]) -> Result<Vec<String>, Usage> {
         let all = names(&self.hosts);
         if let Some(unknown) = wanted.iter().find(|it| !all.contains(it)) {

@@ -21,15 +21,16 @@ pub(super) const TOPOLOGY: [&str; 3] = ["controller.quorum.bootstrap.servers", V
 pub(super) const IDENTITY: [&str; 4] =
     ["node.id", "broker.id", "broker.rack", "advertised.listeners"];
 
-/// A file of an existing host, after the merge.
+/// An existing host's properties file, with generated settings and operator edits merged.
 pub(super) struct Merged<'a> {
     pub host: &'a str,
     pub file: PropertiesFile,
     pub generated: PropertiesFile,
 }
 
-/// Applies the changes from `baseline` to `generated` to `file`. An edited key keeps its value,
-/// except for a list of controllers whose entries the deployment knows.
+/// Updates `file` with the differences between the previously generated settings (`baseline`) and
+/// the new ones. Keys that the operator edited keep their values, except for a controller list that
+/// contains only generated entries.
 pub(super) fn merge(
     file: &mut PropertiesFile,
     baseline: &PropertiesFile,

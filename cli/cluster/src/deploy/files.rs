@@ -1,4 +1,4 @@
-//! The text of one host's files.
+//! Generates the configuration files and scripts of one host in a deployment.
 
 use std::path::Path;
 

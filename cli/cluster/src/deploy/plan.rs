@@ -13,7 +13,7 @@ use crate::properties::applies;
 use crate::secure::write_private;
 use crate::{Role, Usage};
 
-/// Holds the text that was last generated for each file.
+/// The directory of baselines: each file as it was last generated, without operator edits.
 const BASELINES: &str = ".generated";
 const SERVER_FILES: [(Role, &str); 2] =
     [(Role::Broker, "broker.properties"), (Role::Controller, "controller.properties")];
@@ -183,7 +183,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// Keeps a copy of a file that may have edits.
+    /// Plans a backup, `NAME.old`, of a file that the operator may have edited.
     fn save(&mut self, index: usize, name: &str, text: String) {
         let path = self.path("hosts", index, &format!("{name}.old"));
         self.warnings.push(format!("the previous {name} is now {}", path.display()));

@@ -100,7 +100,7 @@ impl Files {
         self.write(&name, &format!("{}{line}\n", self.read(&name)));
     }
 
-    /// Empty if the key or the file is missing.
+    /// Reads a setting of a server. Empty if the key or the file is missing.
     fn get(&self, server: &str, key: &str) -> String {
         let file = config::PropertiesFile::parse(&self.read(&format!("hosts/{server}.properties")));
         file.unwrap().get(key).unwrap_or_default().to_owned()

@@ -80,7 +80,7 @@ fn partitions(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<St
         return None;
     };
     status.brokers.iter().find(|it| it.id == id)?;
-    // A broker that has just died stays in the ISRs until its session expires.
+    // Count only live brokers: one that just died stays in the ISRs until its session expires.
     let others = status.brokers.iter().filter(|it| it.id != id);
     let alive = others.filter(|it| it.state == BrokerState::Running && !it.contact.is_lost());
     let alive: BTreeSet<i32> = alive.map(|it| it.id).collect();

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::Health;
 use crate::status::{BrokerState, Status};
 
-/// Longer than the controller needs to move leadership off a killed broker.
+/// The delay before a second health check, long enough to move leadership off a killed broker.
 const GRACE: Duration = Duration::from_millis(300);
 
 /// A source of cluster status samples.

@@ -44,7 +44,7 @@ pub enum Health {
 /// One finding that explains the cluster's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Reason {
-    /// `Healthy` marks a notice, which does not affect clients yet.
+    /// The finding's effect on clients. `Healthy` marks a notice, which has no effect yet.
     pub severity: Health,
     pub subject: Subject,
     /// The IDs of the servers that it is about, if any.
@@ -109,7 +109,7 @@ impl Contact {
 }
 
 impl fmt::Display for Reason {
-    /// `SUMMARY: DETAIL; ADVICE`
+    /// Formats the finding as `SUMMARY: DETAIL; ADVICE`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.summary)?;
         self.detail.iter().try_for_each(|detail| write!(f, ": {detail}"))?;

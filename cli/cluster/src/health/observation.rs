@@ -18,9 +18,10 @@ pub(super) type Responses<T> = BTreeMap<String, Result<T, Failure>>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observation {
     pub local: Option<Local>,
-    /// Whether the controllers can be asked directly.
+    /// Whether the probe has the cluster secret, which it needs to query controllers directly.
     pub has_secret: bool,
-    /// Set if the user named the controllers, so that no broker is needed to find them.
+    /// The cluster ID, if the user gave it with the controllers' addresses. No broker is then
+    /// needed to find the controllers.
     pub named_cluster_id: Option<String>,
     /// The addresses that the user gave.
     pub bootstrap: Vec<String>,
@@ -50,7 +51,7 @@ pub(super) struct Local {
     pub zookeeper_connect: Option<String>,
     /// Whether the cluster uses its own ZooKeeper servers, or is switching to them.
     pub needs_own_ensemble: bool,
-    /// Set if a controller's disk is formatted for another cluster.
+    /// The error to report if a controller's disk is formatted for another cluster.
     pub store_problem: Option<String>,
 }
 
@@ -59,7 +60,7 @@ pub(super) struct LocalServer {
     pub endpoint: String,
     pub pid: Option<i32>,
     pub metrics: Option<String>,
-    /// From a controller's `meta.properties`.
+    /// A controller's directory ID, from its `meta.properties`.
     pub directory_id: Option<String>,
 }
 
@@ -73,9 +74,11 @@ pub(super) struct Failure {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listing {
     pub cluster_id: Option<String>,
-    /// Empty if the broker has rejected the metadata store before it had any metadata.
+    /// The listed brokers, by ID. Empty if the responding broker rejected the metadata store before
+    /// it had any metadata.
     pub brokers: BTreeMap<i32, BrokerView>,
-    /// Meaningful only for Apache Kafka with ZooKeeper, where a broker is the controller.
+    /// The reported controller ID. Meaningful only for Apache Kafka with ZooKeeper, where a broker
+    /// is the controller.
     pub controller_id: Option<i32>,
 }
 
@@ -83,7 +86,7 @@ pub(super) struct Listing {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Storage {
     pub disks: Disks,
-    /// The number of stray logs. Only Janus brokers report it.
+    /// The number of stray logs (kept on disk, but not served). Only Janus reports it.
     pub strays: Option<usize>,
     pub broker_id: Option<i32>,
     pub halted: Vec<String>,

@@ -1,8 +1,4 @@
-//! Sends the requests from which the model gets its observation.
-//!
-//! All servers are asked at once, and a response immediately leads to requests to the servers that
-//! it names. No request waits for another one's timeout, so any number of hanging servers costs one
-//! timeout.
+//! Queries a cluster's servers and collects their responses for the health check.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -33,7 +29,7 @@ use crate::view::View;
 
 /// How long a server may take for one round trip, by default.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How many times slower than the first broker another server may be.
+/// Request timeouts grow to this multiple of the first broker's response time.
 const LATENCY_FACTOR: u32 = 4;
 /// The timeout for fetching all metadata from a server that has just responded.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,7 +76,7 @@ impl Status {
         }
     }
 
-    /// Why nothing is known about a remote cluster.
+    /// The error message if a remote cluster could not be reached.
     pub fn unreachable(&self) -> Option<&str> {
         let is_unknown = self.cluster_id.is_empty() && self.brokers.is_empty();
         self.problems.first().map(String::as_str).filter(|_| is_unknown)
@@ -92,8 +88,8 @@ impl Probe {
         Self::new(Target::Local(cluster))
     }
 
-    /// `bootstrap` is `HOST:PORT,...` of any Kafka cluster. With its secret, a Janus cluster's
-    /// controllers are asked too.
+    /// Creates a probe for any Kafka cluster. Given the cluster secret, it also queries the
+    /// controllers of a Janus cluster.
     pub fn remote(bootstrap: &Bootstrap, secret: Option<Secret>) -> Self {
         Self::new(Target::Remote { bootstrap: bootstrap.clone(), secret })
     }
@@ -183,7 +179,7 @@ impl Sample for Probe {
     }
 }
 
-/// Servers that reject our credentials must not be reported as down.
+/// Fails if servers reject our credentials, so that they are not reported as down.
 fn check_credentials(seen: &Observation) -> Result<()> {
     let is_rejection = |it: &&Failure| it.contact == Contact::Rejected;
     if seen.listing.is_none()
@@ -331,8 +327,8 @@ impl<'a> Round<'a> {
             }
             Response::ZooKeeper(address, mode) => drop(self.seen.zookeeper.insert(address, mode)),
         }
-        // After a mode switch, the file of a Janus broker may name an ensemble that is no longer
-        // used.
+        // Trust `zookeeper.connect` only on a broker without DescribeQuorum. After a mode switch, a
+        // Janus broker's file may name an ensemble that is no longer used.
         if matches!(self.seen.relayed, Relayed::Unsupported) {
             self.seen.kafka_ensemble =
                 self.seen.configured.values().find_map(|it| it.zookeeper_connect.clone());
@@ -370,7 +366,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// `id` is `None` for an address that no broker advertises.
+    /// Sends DescribeQuorum, if still needed, and DescribeConfigs to a broker. `id` is `None` for
+    /// an address that no broker advertises.
     fn ask_details(&mut self, address: &str, id: Option<i32>) {
         let (connections, limit) = (self.connections, self.limit());
         if self.relays_sent < RELAYS_MAX && !self.knows_active() {
@@ -482,9 +479,9 @@ impl<'a> Round<'a> {
         }));
     }
 
-    /// The timeout of the next request. It grows with the first request's latency, because each may
-    /// need to authenticate. A late request ends at 4/3 of the response timeout into the round, but
-    /// gets at least half of that timeout.
+    /// The timeout of the next request. It shrinks to as little as half of `response_timeout`, so
+    /// that the round ends after about 4/3 of that. It grows if the first broker was slow, because
+    /// each request may need to authenticate.
     fn limit(&self) -> Duration {
         let full = self.response_timeout;
         let limit = (full * 4 / 3).saturating_sub(self.start.elapsed()).clamp(full / 2, full);

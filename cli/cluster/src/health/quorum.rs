@@ -98,7 +98,8 @@ impl Controllers {
             seen.local_servers(Role::Controller).map(|(id, _)| id).collect();
         ids.extend(view.iter().flat_map(|it| it.controllers.keys()));
         ids.extend(seen.controllers.values().flatten().map(|it| it.answered_by));
-        // In ZooKeeper mode a controller is a member only while it has a session.
+        // Add the registered controllers, because in ZooKeeper mode the quorum lists only those
+        // with a live session.
         if self.is_raft() == Some(false) {
             ids.extend(seen.view.iter().flat_map(|it| it.controllers.keys()));
         }
@@ -127,7 +128,7 @@ impl Controllers {
         let contact = match contact(&seen.controllers, &endpoint) {
             _ if own.is_some() => Contact::Responding,
             _ if !self.are_reachable => Contact::Unknown,
-            // Another server has taken over the address.
+            // Another server responds at this address, so treat the controller as down.
             Contact::Responding => Contact::Refused,
             _ if local.is_some_and(|it| it.pid.is_none()) => Contact::Refused,
             contact => contact,
@@ -175,7 +176,8 @@ impl Controllers {
     }
 }
 
-/// Detects a replaced disk: its log lacks the voter set, because no leader replicates to it.
+/// Whether a controller lists itself with the directory ID that the quorum has for it. False after
+/// a disk replacement, because no leader replicates the voter set to the new disk.
 fn knows_its_membership(own: &DescribeQuorumReply, member: &ControllerView) -> bool {
     let itself = own.members.iter().find(|it| it.id == own.answered_by);
     own.mode != RAFT || itself.map(|it| &it.directory_id) == member.directory_id.as_ref()

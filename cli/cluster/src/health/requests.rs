@@ -37,8 +37,8 @@ impl Connections {
         self.idle().retain(|address, _| keep(address));
     }
 
-    /// The first request to a broker. It also discards idle connections that have broken.
-    /// `limit` applies to each round trip, so that TLS and a login do not count as a hang.
+    /// Fetches the broker list, as a probe's first request to a broker, and discards broken idle
+    /// connections. `limit` applies per round trip, so that TLS and a login do not count as a hang.
     pub(super) async fn listing(&self, address: &str, limit: Duration) -> Result<Listing, Failure> {
         let reused = self.idle().remove(address).and_then(|mut idle| idle.pop());
         if let Some(mut connection) = reused.map(|it| it.with_timeout(limit)) {
@@ -54,8 +54,8 @@ impl Connections {
         let mut connection = Connection::open(address, &self.credentials, limit).await?;
         let listing = list_brokers(&mut connection).await.map_err(|error| match error {
             error if is_timeout(&error) => error.into(),
-            // A SASL listener responds to ApiVersions, and closes the connection at any other
-            // request.
+            // Suggest credentials: a SASL listener responds to ApiVersions, but closes the
+            // connection at any other request.
             ClientError::Unreachable { .. } if !self.credentials.has_login() => {
                 let advice =
                     "if the listener requires SASL, pass credentials with --command-config";
@@ -223,7 +223,7 @@ fn resource(resource_type: i8, name: &str, keys: &[&str]) -> DescribeConfigsReso
     }
 }
 
-/// The servers behind `HOST:PORT`, if there are several. Only one IP version counts, because a
+/// Resolves `HOST:PORT` to its addresses, if there are several. Uses only one IP version, because a
 /// server may have an address in each.
 pub(super) async fn servers_behind(name: &str) -> Option<Vec<String>> {
     let mut addresses = Vec::from_iter(tokio::net::lookup_host(name).await.ok()?);
@@ -242,7 +242,8 @@ pub(super) async fn zookeeper_mode(address: &str) -> Result<ZooKeeperMode, Failu
             None if response.contains("not currently serving") => ZooKeeperMode::NotServing,
             None => ZooKeeperMode::Undisclosed,
         }),
-        // A TLS port closes the connection, or sends an alert.
+        // The server is up but may require TLS: such a port closes the connection or sends an
+        // alert.
         Err(error)
             if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::InvalidData) =>
         {

@@ -31,7 +31,7 @@ enum Access {
 #[derive(Clone, Debug)]
 struct World {
     mode: Mode,
-    /// `Refused` for a killed server, `Silent` for one that hangs.
+    /// The failed servers: `Refused` if killed, `Silent` if hung.
     faults: BTreeMap<ServerId, Contact>,
 }
 
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// Without an active controller nothing is fenced.
+    /// The simulated cluster's metadata. Without an active controller, no broker is fenced.
     fn view(&self) -> View {
         let serving = match self.active() {
             Some(_) => self.up(Role::Broker),
@@ -170,7 +170,7 @@ impl World {
         (address(server), self.faults.get(&server).map_or(Ok(response), |it| failure(*it)))
     }
 
-    /// Contains only what a probe with this access can find.
+    /// Simulates a health probe, which sees only what `access` allows.
     fn observe(&self, access: Access) -> Observation {
         let mut seen = Observation {
             local: (access == Access::Local).then(|| self.local()),

@@ -31,7 +31,7 @@ const ZOOKEEPER_HOMES: [&str; 5] = [
     "usr/lib/zookeeper",
 ];
 const KAFKA_HOMES: [&str; 2] = ["opt/kafka*", "usr/local/kafka*"];
-/// Debian's package keeps its scripts and its jars apart.
+/// Where Debian's ZooKeeper package keeps its scripts. Its jars are in another directory.
 const PACKAGE_HOME: &str = "usr/share/zookeeper";
 const PACKAGE_JARS: &str = "usr/share/java";
 
@@ -150,8 +150,8 @@ impl Search {
         first(places, ZooKeeper::in_home).map_err(NotFound::ZooKeeper)
     }
 
-    /// The installation whose home is in the file `record`, or the result of a search if there is
-    /// no such file. A server must keep its installation: ZooKeeper 3.8.0 silently skips
+    /// Returns the ZooKeeper installation named in the file `record`, or searches for one if the
+    /// file is missing. A server must keep its installation, because ZooKeeper 3.8.0 silently skips
     /// transactions in the logs of later versions.
     pub(crate) fn recorded_zookeeper(&self, record: &Path) -> Result<ZooKeeper, NotFound> {
         let Ok(home) = fs::read_to_string(record) else { return self.zookeeper() };
@@ -221,13 +221,13 @@ fn server_version(jars: &Path) -> Option<Vec<u32>> {
     })
 }
 
-/// The first match, or the names of all places.
+/// Returns the first match of `find` in `places`. The error lists the places searched.
 fn first<T>(places: Vec<Location>, find: impl Fn(&Path) -> Option<T>) -> Result<T, Vec<String>> {
     let found = places.iter().flat_map(|(_, directories)| directories).find_map(|it| find(it));
     found.ok_or_else(|| places.into_iter().map(|(name, _)| name).collect())
 }
 
-/// Sorted by name. Empty if the directory cannot be read.
+/// Lists a directory, sorted by name. Empty if it cannot be read.
 fn entries(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|it| it.path()).collect();

@@ -10,7 +10,7 @@ use super::{Gap, GapKind, Listing, from_all_brokers};
 use crate::flow::Progress;
 use crate::observe::Observer;
 
-/// Topics named in one row.
+/// The maximum number of topics listed per group.
 const TOPICS_MAX: usize = 5;
 
 #[derive(Debug, Default, Serialize)]
@@ -21,9 +21,9 @@ pub(crate) struct GroupRow {
     #[serde(rename = "type")]
     group_type: String,
     coordinator: i32,
-    /// `None`: no committed offsets are known.
+    /// The group's total lag. `None` if no committed offsets are known.
     lag: Option<i64>,
-    /// Records per second.
+    /// The group's consume rate, in records per second.
     rate: Option<u32>,
     topics: Vec<Arc<str>>,
     topics_all: usize,
@@ -31,7 +31,7 @@ pub(crate) struct GroupRow {
 
 impl GroupRow {
     fn new(coordinator: i32, group: &ListedGroup) -> Self {
-        // Before version 5 of ListGroups, there was only one type.
+        // Default to `classic`, the only group type before ListGroups version 5.
         let group_type = if group.group_type.is_empty() { "classic" } else { &*group.group_type };
         Self {
             name: group.group_id.to_string(),
@@ -55,7 +55,7 @@ impl Observer {
         gaps.extend(Gap::without_coordinator(&layout, client::OFFSETS_TOPIC, "groups"));
         if let Some(all) = &mut all {
             all.sort_by(|a, b| a.name.cmp(&b.name));
-            // Two brokers may list a group while its coordinator moves.
+            // Deduplicate, because two brokers may list a group while its coordinator moves.
             all.dedup_by(|a, b| a.name == b.name);
             if may_describe != Some(true) {
                 let message = "Only groups that the console's principal may describe are listed. \

@@ -18,7 +18,7 @@ use crate::layout::Layout;
 use crate::links::{AnyLink, Links};
 use crate::observe::{Observer, now_ms};
 
-/// Rows in one response. The filter finds the others.
+/// The maximum number of rows per response. Users narrow the filter to see the others.
 const ROWS_MAX: usize = 200;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -94,8 +94,8 @@ impl Gap {
 }
 
 impl<T> Listing<T> {
-    /// `all` is in display order, or `None` if nothing could be read. A row matches if its `text`
-    /// contains every word of `find`, ignoring case.
+    /// Lists the rows whose `text` contains every word of `find`, ignoring case. `all` is in
+    /// display order, or `None` if nothing could be read.
     fn new(all: Option<Vec<T>>, gaps: Vec<Gap>, find: &str, text: impl Fn(&T) -> String) -> Self {
         let total = all.as_ref().map(Vec::len);
         let find = find.to_lowercase();
@@ -111,7 +111,7 @@ impl<T> Listing<T> {
         Self { at_ms: now_ms(), rows, matched, total, gaps }
     }
 
-    /// The result of a single request.
+    /// Builds a listing from one request's result. An error gives an empty listing with the reason.
     fn of(all: Result<Vec<T>, Gap>, find: &str, text: impl Fn(&T) -> String) -> Self {
         match all {
             Ok(all) => Self::new(Some(all), Vec::new(), find, text),

@@ -13,7 +13,7 @@ use super::{Gap, GapKind, Listing, from_all_brokers};
 use crate::links::Links;
 use crate::observe::Observer;
 
-/// Partitions named in one row.
+/// The maximum number of partitions listed per transaction.
 const PARTITIONS_MAX: usize = 20;
 
 #[derive(Debug, Serialize)]
@@ -82,7 +82,7 @@ impl Observer {
         ));
         if let Some(all) = &mut all {
             all.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-            // Two brokers may list an ID while its coordinator moves.
+            // Deduplicate, because two brokers may list an ID while its coordinator moves.
             all.dedup_by(|a, b| a.transactional_id == b.transactional_id);
             all.sort_by_key(|it| !it.is_open());
             if !sees_all {
@@ -100,7 +100,7 @@ impl Observer {
         Transactions { listing, open }
     }
 
-    /// Queries every partition, so it runs only when a user requests it.
+    /// Finds hanging transactions. This queries every partition, so it runs only on request.
     pub(crate) async fn list_hanging_transactions(&self) -> Result<Listing<OpenTransaction>> {
         let hanging = self.client().await?.hanging_transactions(None).await?;
         let mut gaps = Vec::new();
@@ -128,7 +128,7 @@ async fn describe(links: &mut Links, listing: &mut Listing<TransactionRow>) {
         let action = format!("describe the transactions of broker {id}");
         let described =
             response.map_err(|error| Gap::failed(&action, error)).and_then(|response| {
-                // An ID may expire between the two requests.
+                // Tolerate IDs that expired between ListTransactions and DescribeTransactions.
                 let expired = ErrorCode::TransactionalIdNotFound.code();
                 for it in response.transaction_states.iter().filter(|it| it.error_code != expired) {
                     Gap::check(&action, it.error_code, None)?;

@@ -23,7 +23,7 @@ const BATCH_BYTES_MAX: usize = 256 << 20;
 #[derive(Default)]
 pub(super) struct Read {
     pub(super) records: Vec<Shown>,
-    /// Partitions whose windows are read.
+    /// The partitions whose offset ranges were read completely.
     pub(super) done: Vec<i32>,
     pub(super) failure: Option<String>,
 }

@@ -1,6 +1,6 @@
 //! Finds the format of a column by trying every format on every row.
 
-/// One way to write a value.
+/// A format in which a column's numbers or times may be written.
 pub(super) trait Format: Copy {
     type Value: PartialEq;
 

@@ -19,7 +19,7 @@ pub enum Role {
     Time,
     /// The product name. Without it there are no product statistics.
     Product,
-    /// Defaults to 1 if the column is missing.
+    /// The number of units bought. Defaults to 1 if the column is missing.
     Quantity,
     /// The row's total.
     Amount,
@@ -175,7 +175,7 @@ impl Mapping {
         Ok(Mapping(mapping))
     }
 
-    /// How many fields these names have a column for.
+    /// Counts the fields that match a column of the header `names`.
     pub(super) fn recognized(&self, names: &[String]) -> usize {
         Role::ALL.into_iter().filter_map(|role| self.position(role, names)).count()
     }
@@ -216,7 +216,7 @@ impl Columns {
                 return Err(InputError::Map { given: format!("{role}={wanted}"), problem });
             }
         }
-        // A date column can be the time column too.
+        // Without a separate time column, read the whole timestamp from the date column.
         if let Some(date) = found.get(&Role::Date).cloned()
             && *found.entry(Role::Time).or_insert(date.clone()) == date
         {
@@ -259,7 +259,7 @@ impl Columns {
                 .find_map(|known| find(&|index, name| name == *known && !is_clock(index)));
             self.found.extend(date.map(|date| (Role::Date, date)));
         } else if !time.contains(':') && !mapping.0.contains_key(&Role::Time) {
-            // `order_time` belongs to `order_date`.
+            // Look for a time column named like the date column: `order_time` for `order_date`.
             let wanted =
                 normal(self.name(Role::Time)).replace("date", "time").replace("data", "hora");
             if let Some(clock) = find(&|index, name| name == wanted && is_clock(index)) {
@@ -279,7 +279,7 @@ impl Columns {
         self.found.get(&role).map_or("", |(_, name)| name)
     }
 
-    /// None if there is no such column or nothing in the cell.
+    /// The row's cell for a field. `None` if the column is missing or the cell is empty.
     pub(super) fn cell<'a>(&self, row: &'a Row, role: Role) -> Option<&'a Cell> {
         let cell = row.cells.get(self.found.get(&role)?.0);
         cell.filter(|cell| !matches!(cell, Cell::Text(text) if text.is_empty()))

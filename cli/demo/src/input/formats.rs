@@ -22,7 +22,7 @@ pub(super) struct Formats {
 }
 
 impl Formats {
-    /// The arguments are what the user specified.
+    /// Starts with all formats that fit the user's decimal mark and date order, if given.
     pub(super) fn new(decimal_mark: Option<DecimalMark>, date_order: Option<DateOrder>) -> Self {
         let times = Candidates::new(TimeFormat::all(date_order));
         let (numbers, currencies) = Default::default();

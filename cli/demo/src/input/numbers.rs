@@ -7,14 +7,14 @@ use super::candidates::Format;
 /// What separates the fraction of a number. The other of the two marks separates thousands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecimalMark {
-    /// `1,234.5`
+    /// A decimal point, as in `1,234.5`.
     Point,
-    /// `1.234,5`
+    /// A decimal comma, as in `1.234,5`.
     Comma,
 }
 
 const CURRENCY_SIGNS: &str = "$£¥€₹₩₽₺₪₫₱₴₦฿￥円元원";
-/// Other words after a number are rejected, because they may change its value: `2.5k`, `50 ct`.
+/// The units allowed after a number. Other words may change its value: `2.5k`, `50 ct`.
 const UNITS: [&str; 24] = [
     "aud", "brl", "cad", "chf", "cny", "dkk", "eur", "euro", "ft", "gbp", "inr", "jpy", "kr", "kč",
     "lei", "nok", "pcs", "pln", "rs", "sek", "usd", "zł", "грн", "руб",
@@ -62,7 +62,7 @@ pub(super) fn unit(text: &str) -> Option<&str> {
 struct Parts<'a> {
     is_negative: bool,
     unit: &'a str,
-    /// Includes the separators and the exponent.
+    /// The numeric part of the text, including separators and the exponent.
     digits: &'a str,
 }
 

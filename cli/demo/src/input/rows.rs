@@ -12,11 +12,11 @@ use unicode_normalization::UnicodeNormalization;
 
 use super::InputError;
 
-/// The longest line, and the longest row of several lines.
+/// The maximum size of a line, or of a row that spans several lines.
 const ROW_BYTES_MAX: usize = 1 << 20;
 /// How many lines are searched for the header.
 const HEAD_LINES_MAX: usize = 50;
-/// How many different keys of an NDJSON file are columns.
+/// The maximum number of distinct NDJSON keys that become columns.
 const KEYS_MAX: usize = 1000;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// A sentinel after the last line. Text has no NUL bytes, so a cell that contains it has an
@@ -65,7 +65,7 @@ impl Layout {
         // Reversed, because `max_by_key` returns the last of equal elements and the first should
         // win.
         let best = layouts.rev().max_by_key(|(line, delimiter)| {
-            // A quoted name may have line breaks.
+            // Parse several lines, because a quoted column name may contain line breaks.
             let text = head[*line..head.len().min(line + 10)].join("\n");
             let record = csv_reader(*delimiter, text.as_bytes()).into_records().next();
             let names = record.and_then(Result::ok).map(|it| cells(&it)).unwrap_or_default();
@@ -156,7 +156,8 @@ impl Rows {
             if cells == self.names {
                 continue;
             }
-            // Even an empty extra field may come from a value that was split, so none is allowed.
+            // Reject extra fields, even empty ones: they may come from a value split at a
+            // delimiter.
             if !(named..=self.names.len()).contains(&cells.len()) {
                 let problem = format!(
                     "found {}, but the header has {}; complete or remove the row, and quote values \
@@ -263,7 +264,7 @@ fn next_record(reader: &mut csv::Reader<Feed>) -> Result<Option<(u64, Vec<String
 }
 
 fn cells(record: &csv::StringRecord) -> Vec<String> {
-    // The parser keeps quotes that follow a space: `a, "b"`.
+    // Strip the quotes that the CSV parser keeps after a space, as in `a, "b"`.
     let unquoted = record.iter().map(|cell| {
         cell.strip_prefix(" \"").and_then(|rest| rest.strip_suffix('"')).unwrap_or(cell)
     });

@@ -13,9 +13,9 @@ use super::candidates::Format;
 /// How to read `3/1/2024`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DateOrder {
-    /// 3 January
+    /// `3/1/2024` is 3 January.
     DayFirst,
-    /// 1 March
+    /// `3/1/2024` is 1 March.
     MonthFirst,
 }
 
@@ -46,10 +46,10 @@ const YEARS: RangeInclusive<i16> = 1950..=2200;
 const SERIAL_DAYS: Range<f64> = 25_569.0..73_051.0;
 const DAY_SECONDS: f64 = 86_400.0;
 
-/// One way to write a time.
+/// A timestamp format that an input file may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimeFormat {
-    /// With an offset, as in RFC 3339.
+    /// A date and time with a UTC offset, as in RFC 3339.
     Instant,
     /// Seconds or milliseconds since 1970.
     Unix,
@@ -59,7 +59,7 @@ pub(super) enum TimeFormat {
     Date(&'static str),
 }
 
-/// A time that was read.
+/// A timestamp parsed from the input file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ParsedTime {
     pub unix_ms: i64,
@@ -79,7 +79,7 @@ impl FromStr for DateOrder {
 }
 
 impl TimeFormat {
-    /// All formats, except those with the other order.
+    /// All time formats that fit the given order of day and month.
     pub(super) fn all(order: Option<DateOrder>) -> impl Iterator<Item = Self> {
         let dates = DATES.into_iter().filter(move |format| match order {
             Some(DateOrder::DayFirst) => !format.starts_with("%m"),
@@ -125,7 +125,7 @@ impl Format for TimeFormat {
     }
 }
 
-/// `08:26`, `8:26:00 PM`
+/// Parses a time of day, such as `08:26` or `8:26:00 PM`.
 pub(super) fn time_of_day(text: &str) -> Option<Time> {
     let text = text.trim().trim_end_matches(" UTC");
     CLOCKS.iter().find_map(|format| strtime::parse(format, text).ok()?.to_time().ok())

@@ -163,7 +163,7 @@ const COMPANIONS: usize = 3;
 
 #[derive(Debug, Clone)]
 pub(super) struct Product {
-    /// Its name, unique.
+    /// The product's unique name.
     pub name: &'static str,
     /// Its category's name.
     pub category: &'static str,
@@ -243,7 +243,7 @@ pub(super) struct Zipf {
 }
 
 impl Zipf {
-    /// Over `count` ranks, of which there must be at least one.
+    /// Creates a Zipf distribution over `count` ranks. `count` must be at least 1.
     pub(super) fn new(count: usize, exponent: f64) -> Zipf {
         let mut sum = 0.0;
         let cumulative = (1..=count)
@@ -255,7 +255,7 @@ impl Zipf {
         Zipf { cumulative }
     }
 
-    /// A rank, counted from 0.
+    /// Samples a rank, counted from 0.
     pub(super) fn sample(&self, random: &mut StdRng) -> usize {
         let total = self.cumulative.last().expect("there is at least one rank");
         let drawn = random.random::<f64>() * total;

@@ -66,7 +66,7 @@ pub(super) fn strike(shop: &mut Shoppers, now_ms: i64) {
     commit(shop, victim, pattern, theft);
 }
 
-/// Thieves prefer accounts with a history, where they can find one.
+/// Picks a random customer to defraud, preferring one with at least three purchases.
 fn victim(shop: &mut Shoppers) -> usize {
     let count = shop.customers.len();
     let mut victim = shop.random.random_range(0..count);

@@ -341,12 +341,12 @@ fn device(random: &mut StdRng) -> String {
     )
 }
 
-/// Exponentially distributed with mean 1.
+/// Samples the exponential distribution with mean 1.
 fn exponential(random: &mut StdRng) -> f64 {
     -(1.0 - random.random::<f64>()).ln()
 }
 
-/// Normally distributed with mean 0 and deviation 1 (Box and Muller).
+/// Samples the standard normal distribution, with the Box-Muller transform.
 fn normal(random: &mut StdRng) -> f64 {
     let radius = (2.0 * exponential(random)).sqrt();
     radius * (std::f64::consts::TAU * random.random::<f64>()).cos()

@@ -11,7 +11,7 @@ use crate::health::{Contact, Subject};
 use crate::status::{BrokerState, BrokerStatus};
 use crate::view::PartitionView;
 
-/// A disk with less free space gets a notice.
+/// The percentage of free disk space below which the health check adds a notice.
 const FREE_PERCENT_MIN: u64 = 5;
 
 impl Rules<'_> {
@@ -25,7 +25,8 @@ impl Rules<'_> {
         };
         let down = ids(&is_down);
         if down.len() == status.brokers.len() {
-            // Brokers that have rejected the store respond, but list no broker.
+            // Do not report remote brokers as down if they rejected the metadata store: they run,
+            // but return an empty broker list.
             if status.is_local || status.store_problem.is_none() {
                 self.add(Failing, Subject::Brokers, "no broker is running");
             }
@@ -72,7 +73,8 @@ impl Rules<'_> {
         ] {
             self.add_servers(Degraded, Subject::Brokers, &ids, verbs);
         }
-        // Only the controllers' metadata has broker epochs, and shows a controlled shutdown.
+        // Find brokers whose controlled shutdown we could not detect: they do not report it, and
+        // the missing broker epoch shows that we lack the controllers' metadata.
         let unreported = ids(&|it| {
             it.state == BrokerState::Running
                 && it.epoch.is_none()
@@ -126,7 +128,8 @@ impl Rules<'_> {
         }
     }
 
-    /// A broker that has never started is not in the metadata, so only the bootstrap list shows it.
+    /// Reports unresponsive bootstrap addresses that match no known broker. A broker that has never
+    /// started is not in the metadata, so only the bootstrap list shows it.
     pub(super) fn unknown_brokers(&mut self) {
         let (status, seen) = (self.status, self.seen);
         let is_known = |address: &str| {

@@ -115,7 +115,8 @@ impl Rules<'_> {
                  lost, run `janus quorum recover`"
             ),
         };
-        // A leader that has lost its followers steps down only after a timeout.
+        // A controller may be active without a majority, because it steps down only after a
+        // timeout.
         let summary = match status.controller {
             Some(_) => "the controllers have no majority",
             None => "no controller is active",
@@ -159,8 +160,8 @@ impl Rules<'_> {
         }
     }
 
-    /// A recovery removes the lost voters from the quorum, so only the brokers' files still list
-    /// them.
+    /// Reports a quorum with fewer controllers than the brokers are configured with, as after
+    /// `janus quorum recover` has removed the lost voters.
     pub(super) fn missing_voters(&mut self) {
         let (status, seen) = (self.status, self.seen);
         let is_raft = status.mode.as_deref() == Some("raft")
@@ -211,7 +212,7 @@ impl Rules<'_> {
                 self.skip(Subject::ZooKeeper, "the metadata store was not checked", detail);
             }
             Relayed::Unsupported => {}
-            // A raft leader reports when it last heard from each voter.
+            // In raft mode, the leader's last fetch times already show which voters are alive.
             Relayed::Described(view) if view.has_fetch_times() => {
                 if !self.controllers.are_reachable && seen.has_secret {
                     self.skip(

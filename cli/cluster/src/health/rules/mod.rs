@@ -1,4 +1,4 @@
-//! The reasons for a verdict, the most severe first, and what the verdict does not cover.
+//! Runs the health rules. They list a cluster's problems, the worst first, and the skipped checks.
 
 use std::cmp::Reverse;
 use std::fmt::Display;
@@ -64,7 +64,8 @@ pub(super) fn broker_is_controller(seen: &Observation) -> bool {
         && seen.listing.as_ref().is_some_and(|it| it.controller_id.is_some())
 }
 
-/// False for a partition without a leader, which is reported as offline instead.
+/// Whether the ISR is below `min.insync.replicas`. False for a partition without a leader, which is
+/// reported as offline instead.
 pub(super) fn is_under_min_isr(seen: &Observation, partition: &PartitionView) -> bool {
     partition.leader.is_some()
         && partition.misses_replicas()
@@ -184,12 +185,12 @@ fn printable(text: impl AsRef<str>) -> String {
     text.as_ref().replace(char::is_control, " ")
 }
 
-/// `1 broker was`, `2 brokers were`
+/// Formats a count with its noun and verb: `1 broker was`, `2 brokers were`.
 fn were(count: usize, noun: &str) -> String {
     format!("{} {}", plural(count, noun), if count == 1 { "was" } else { "were" })
 }
 
-/// The first names, and how many more there are.
+/// Formats the first few names, followed by the number of those omitted.
 fn some<T: Display>(names: &[T]) -> String {
     let shown: Vec<String> = names.iter().take(NAMES_MAX).map(ToString::to_string).collect();
     match names.len() - shown.len() {

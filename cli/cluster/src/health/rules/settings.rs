@@ -26,7 +26,8 @@ impl Rules<'_> {
                 record(ServerId::broker(*id), key, value.clone());
             }
         }
-        // Controllers report their static config, which a cluster-wide dynamic value overrides.
+        // Skip keys with a cluster-wide dynamic value, which overrides the static config that
+        // controllers report.
         let is_dynamic = |key: &str| seen.configured.values().any(|it| it.dynamic.contains(key));
         for (_, reply) in self.status.controllers.iter().filter_map(|it| seen.reply_of(it.id)) {
             let values = compared::values(|key| {
@@ -79,7 +80,7 @@ impl Rules<'_> {
     }
 }
 
-/// `brokers 1, 2 and controller 101`
+/// Formats a list of servers, such as `brokers 1, 2 and controller 101`.
 fn names(servers: &[ServerId]) -> String {
     let of_role = |role: Role| {
         let ids = Vec::from_iter(servers.iter().filter(|it| it.role == role).map(|it| it.id));
