@@ -23,14 +23,14 @@ pub struct AdoptedMetadata {
 }
 
 impl AdoptedMetadata {
-    /// Prepares Kafka's metadata for import. Its ISRs are dropped, because its last brokers often
-    /// stop without a quorum and are then killed. The first leaders are elected by comparing logs
-    /// ([`crate::log_report`]).
+    /// Prepares a KRaft cluster's metadata for import. The ISRs are dropped as unreliable: when
+    /// Kafka shuts down, the last brokers often have no controller quorum and are killed. The first
+    /// leaders are instead elected by comparing the replicas' logs ([`crate::log_report`]).
     pub fn new(cluster_id: String, end: LogEnd, kafka: &ClusterImage) -> Self {
         let adopt = |record| match record {
             Record::Partition(it) => Record::from(Partition {
-                // Set a last known leader, or the election would treat the assignment as outdated
-                // and wait for all brokers.
+                // Set a last known leader. Without one, the first election distrusts the replica
+                // assignment, and waits for every broker to report its logs.
                 last_known_leader: it.leader.or(it.replicas.first().copied()),
                 ..it.without_isr().after_epoch(it.leader_epoch)
             }),

@@ -283,8 +283,8 @@ fn cluster_history(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
         ConfigResource::ClientMetrics("all".into()),
     ];
     let orders = |number| Record::from(partition("orders", number, &[1, 2, 3]));
-    // More partitions than fit in one node of the image's maps. Each is later changed in its own
-    // batch.
+    // The topic `wide` has enough partitions to span several B-tree nodes in the image's partition
+    // map. Each partition is later changed in its own batch.
     let wide = |number| partition("wide", number, &[1, 2, 3]);
     let created = (0..40).map(|number| Record::from(wide(number)));
     let created = created.chain([topic("wide", 4, 40)]).collect();

@@ -1,9 +1,10 @@
-//! Deletion proofs: evidence that a topic was deleted, a replica reassigned, or a leader elected
-//! uncleanly.
+//! Deletion proofs: metadata records that permit a broker to remove log data, because a topic was
+//! deleted, a replica reassigned, or a leader elected uncleanly.
 //!
-//! They are derived from the records of a decision. From feature level 2 the newest are stored with
-//! the metadata. From level 4 a partition holds the proof for a replica that was removed from an
-//! inactive broker, so that draining a broker of any size cannot exceed the limit.
+//! They are derived from the records that a controller command produces. From `janus.version` 2,
+//! the metadata keeps the newest `DELETION_PROOFS_MAX` proofs. From version 4, a replica's removal
+//! from an inactive broker is also recorded in its partition, so that this limit does not affect
+//! draining a large broker.
 
 use std::collections::BTreeSet;
 
@@ -37,9 +38,9 @@ pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
     deletions.map(|it| it.topic_id).collect()
 }
 
-/// The deletion proofs for `records`, which one active controller must have produced starting from
-/// `before`. A delta between arbitrary images is not enough: a topic missing from the second may
-/// have been lost, not deleted.
+/// Returns a [`DeletionProof`] for each topic deletion, replica removal and unclean election in
+/// `records`. One active controller must have produced `records`, starting from `before`. Do not
+/// pass a diff of arbitrary images: a missing topic may have been lost, not deleted.
 pub fn derive(
     before: &ClusterImage,
     records: &[Record],
@@ -83,9 +84,9 @@ fn causes(old: &Partition, new: &Partition) -> impl Iterator<Item = DeletionCaus
     unclean.into_iter().chain(removed.map(reassigned))
 }
 
-/// Appends the deletion proofs of a decision, and drops the oldest beyond the limit. They come
-/// last, so that a partially committed decision never has a proof of a change that was not
-/// committed.
+/// Appends to a command's `records` the [`DeletionProof`]s for its changes, and evicts the oldest
+/// proofs beyond `DELETION_PROOFS_MAX`. Proofs come last, so that a partial commit never lets a
+/// broker remove log data for an uncommitted change.
 pub(crate) fn append(before: &ClusterImage, records: &mut Vec<Record>, assignments: Assignments) {
     let mut new = derive(before, records, assignments);
     new.truncate(DELETION_PROOFS_MAX);

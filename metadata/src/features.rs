@@ -28,7 +28,7 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Kafka's group feature. Level 1 enables the consumer group protocol of KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
 
-/// Tools derive the Kafka release from this feature.
+/// The name of the feature from whose level admin tools infer the cluster's Kafka release.
 pub const METADATA_VERSION: &str = "metadata.version";
 
 /// The `janus.version` of releases that predate feature levels, and of metadata without finalized
@@ -47,7 +47,8 @@ pub const REPLICA_STATES: Level = 4;
 /// The highest `janus.version` that this build supports.
 pub const LATEST: Level = REPLICA_STATES;
 
-/// All feature levels, except the lowest level of each feature.
+/// Each feature level that a cluster can upgrade to, with the `janus.version` that it requires. A
+/// feature's lowest level is always available, and has no row.
 pub const TABLE: Table = Table(&[
     Row { feature: JANUS_VERSION, level: DATA_SAFETY, requires: DATA_SAFETY },
     Row { feature: JANUS_VERSION, level: TRANSACTIONS, requires: TRANSACTIONS },
@@ -57,7 +58,7 @@ pub const TABLE: Table = Table(&[
     Row { feature: JANUS_VERSION, level: REPLICA_STATES, requires: REPLICA_STATES },
 ]);
 
-/// Kafka's other features, at the levels that describe Janus. They are never stored.
+/// The Kafka features that Janus reports at a constant level. They are not stored in the metadata.
 pub const FIXED: [Fixed; 5] = [
     Fixed { feature: METADATA_VERSION, level: 30, reason: "Janus implements Kafka 4.3-IV0" },
     Fixed {
@@ -70,11 +71,11 @@ pub const FIXED: [Fixed; 5] = [
     Fixed { feature: "streams.version", level: 0, reason: "Janus has no streams groups" },
 ];
 
-/// Names of Kafka's internal topics that a broker without feature levels auto-creates as ordinary
-/// topics.
+/// Kafka's internal topics that an old Janus broker (from before feature levels) mistakes for
+/// ordinary topics when it auto-creates them.
 pub const RESERVED_TOPICS: [&str; 2] = ["__transaction_state", "__share_group_state"];
 
-/// One level of one feature.
+/// A feature level, and the `janus.version` that it requires.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     pub feature: &'static str,
@@ -140,7 +141,7 @@ impl Table {
         supported
     }
 
-    /// The highest level of each feature at `janus_version`.
+    /// The highest level of each feature that a cluster at `janus_version` can enable.
     pub fn highest(self, janus_version: Level) -> Levels {
         let supported = self.supported(janus_version).into_iter();
         supported.map(|(feature, range)| (feature.to_owned(), *range.end())).collect()
@@ -213,7 +214,7 @@ impl Table {
     }
 }
 
-/// The finalized levels of a cluster.
+/// The cluster's finalized feature levels.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureLevels {
     /// Incremented by every change; clients keep the levels with the highest epoch. The store's
@@ -223,7 +224,7 @@ pub struct FeatureLevels {
 }
 
 impl FeatureLevels {
-    /// The record of a cluster that was created at `janus_version`.
+    /// The finalized feature levels of a new cluster: the highest that `janus_version` allows.
     pub fn at(janus_version: Level) -> Self {
         Self { epoch: 1, levels: TABLE.highest(janus_version) }
     }
@@ -252,12 +253,13 @@ impl Build {
         Self::reported(id.unwrap_or_default(), LATEST.into())
     }
 
-    /// A build that supports only up to `max_level`.
+    /// A build with an unknown Git commit, whose highest supported `janus.version` is `max_level`.
     pub fn capped(max_level: Level) -> Self {
         Self::reported("", max_level.into())
     }
 
-    /// Another server's build. Releases without feature levels send neither field.
+    /// Sanitizes the build id and highest `janus.version` that another server reported. Releases
+    /// that predate feature levels send neither, and get `unknown` and version 1.
     pub fn reported(id: &str, max_level: i32) -> Self {
         let id: String =
             id.chars().filter(char::is_ascii_graphic).take(Self::ID_CHARS_MAX).collect();

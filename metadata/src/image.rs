@@ -57,8 +57,8 @@ pub struct ClusterImage {
     pub leaderless: OrdSet<TopicPartition>,
     /// How many partitions have fewer in-sync replicas than replicas.
     pub under_replicated: usize,
-    /// A hash of all records except `copied`. Images that are otherwise equal have equal
-    /// fingerprints.
+    /// A checksum with which servers verify that their images are equal. It excludes `copied`, the
+    /// progress of a mode switch.
     pub fingerprint: Fingerprint,
 }
 

@@ -1,7 +1,7 @@
-//! The identity of a metadata store and the controller terms that wrote to it.
+//! Records which cluster a metadata store belongs to, and the controller terms that wrote to it.
 //!
-//! A store restored from a backup reuses terms and offsets, so positions cannot tell two histories
-//! apart. The random nonce of each term can.
+//! A store restored from a backup reuses term numbers and offsets for different changes. Each term
+//! therefore gets a random nonce, by which servers detect such a restore.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -11,33 +11,35 @@ use crate::{ControllerEpoch, Offset};
 /// The maximum number of controller terms that a store's history retains.
 const TERMS_MAX: usize = 64;
 
-/// The origin and recent terms of a store. Mode switches and recoveries preserve it.
+/// A random id of the cluster and its recent controller terms, by which servers detect a replaced
+/// or restored metadata store. Mode switches and recoveries preserve it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
     /// Identifies the cluster's bootstrap. It is random, and constant for the life of the cluster.
     pub bootstrap_id: Uuid,
     /// The store generation that the latest metadata recovery created; 0 if there was none.
     pub recovered_generation: u32,
-    /// How many terms preceded `terms`.
+    /// How many older controller terms were evicted from `terms`.
     pub dropped_terms: u64,
-    /// The latest terms, oldest first.
+    /// The most recent controller terms (at most `TERMS_MAX`), oldest first.
     pub terms: Vec<TermStart>,
 }
 
-/// The state that a controller loaded when it became active.
+/// The start of a controller term: identifies the metadata that the newly active controller loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TermStart {
     pub epoch: ControllerEpoch,
     /// A random id, generated each time a controller loads the metadata.
     pub nonce: Uuid,
-    /// The offset of the loaded metadata.
+    /// The offset of the metadata that the controller loaded when it became active.
     pub offset: Offset,
-    /// The [`crate::identity::digest`] of the loaded metadata.
+    /// The hash ([`crate::identity::digest`]) of the metadata at the start of the term.
     pub fingerprint: u64,
 }
 
 impl Lineage {
-    /// Appends a term. The nonce of the very first term becomes the bootstrap id.
+    /// Returns `previous` with a new controller term appended. Without `previous`, the term's
+    /// random nonce becomes the cluster's `bootstrap_id`.
     pub fn extended(previous: Option<&Self>, start: TermStart) -> Self {
         let mut lineage = previous.cloned().unwrap_or(Self {
             bootstrap_id: start.nonce,
@@ -53,13 +55,14 @@ impl Lineage {
         lineage
     }
 
-    /// Whether `start` is the latest term.
+    /// Whether `start` is the most recently recorded controller term.
     pub fn ends_with(&self, start: &TermStart) -> bool {
         self.terms.last() == Some(start)
     }
 
-    /// The generation of the latest recovery, for a store that now serves in `generation`. A mode
-    /// switch raises the generation by one, a recovery by more.
+    /// The store generation that the latest metadata recovery created. That is the current
+    /// `generation` if it exceeds the last recorded term's by more than one, because a mode switch
+    /// adds exactly one and a recovery adds more.
     pub fn latest_recovery(&self, generation: u32) -> u32 {
         match self.terms.last() {
             Some(last) if generation.saturating_sub(last.epoch.generation) > 1 => generation,

@@ -1,10 +1,10 @@
-//! What brokers report about their logs, and the election of a leader from those reports.
+//! What brokers report about their logs, and the election of a partition leader from those reports.
 //!
-//! A recovered copy of the metadata may be older than the logs, so its ISRs prove nothing. A
-//! recovery leaves every partition without leader, ISR and ELR, a state that no other decision
-//! produces. Replicas stop writing when they see it, and report where their logs end. The log with
-//! the latest leader epoch and, within it, the highest end offset has every committed record that
-//! any of them has.
+//! When a lost metadata store is recovered from an older copy, its ISRs cannot be trusted. The
+//! recovery therefore clears every partition's leader, ISR and ELR, which no failover does.
+//! Replicas then stop writing, and report where their logs end. The log with the latest leader
+//! epoch and, within that epoch, the highest end offset is elected, because it has every committed
+//! record that any replica has.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -39,7 +39,8 @@ pub enum LogState {
     Open(OpenLog),
     /// The broker is a replica, but its log is missing or cannot be opened.
     Offline,
-    /// The log is on the disk of a broker that has not accepted any metadata since it started.
+    /// The log is on disk but not open, because its broker has not accepted any cluster metadata
+    /// since it started.
     Unopened,
     /// The log is on the disk of a broker that is not a replica.
     Stray(LogEnd),
@@ -56,8 +57,8 @@ pub struct OpenLog {
     /// The high watermark.
     pub committed: LogEnd,
     pub corrupt: bool,
-    /// Set if the broker's metadata from before the recovery retains records that the recovered
-    /// configuration would delete.
+    /// The topic's retention settings as the broker knew them before a metadata recovery. Set only
+    /// if the recovered topic config would delete records that these settings keep.
     pub retention: Option<Retention>,
 }
 
@@ -113,10 +114,10 @@ pub struct LogEnd {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verdict {
     Change(Partition),
-    /// These brokers seem to be running, but are not ready yet.
+    /// The election must wait for these brokers, which seem to be running but are not ready yet.
     Pending(BrokerIds),
-    /// These brokers are down or their log is offline, and they may have records that the others
-    /// lack.
+    /// The election is blocked by these brokers: they are down or their log is offline, and they
+    /// may have records that the other replicas lack.
     Blocked(BrokerIds),
 }
 
@@ -127,14 +128,14 @@ impl Partition {
         self.leader.is_none() && self.isr.is_empty() && self.elr.is_empty()
     }
 
-    /// The last eligible replica, if it may lead only after a comparison of the logs
-    /// ([`crate::unclean_recovery`]).
+    /// The only ELR member, if it shut down uncleanly and may not lead until its log has been
+    /// compared with the other replicas' logs ([`crate::unclean_recovery`]).
     pub fn unverified_replica(&self) -> Option<BrokerId> {
         let [last] = *self.elr else { return None };
         (self.isr.is_empty() && self.last_known_leader.is_none()).then_some(last)
     }
 
-    /// Whether the next election needs the reports of the replicas.
+    /// Whether the replicas must report their log ends before this partition can elect a leader.
     pub fn needs_log_reports(&self) -> bool {
         self.awaits_log_ends() || self.unverified_replica().is_some()
     }
@@ -188,11 +189,12 @@ impl ClusterImage {
     }
 }
 
-/// Elects the most complete log once every replica has reported.
+/// Elects the replica with the most complete log, once every replica has reported its log end.
 ///
-/// Without a last known leader the assignment is in doubt too, and every registered broker must
-/// report. `accept_data_loss` turns [`Verdict::Blocked`] into an unclean election, if any replica
-/// is running. If no running replica has a log, that election chooses an offline one.
+/// If the partition has no last known leader, its replica list may be outdated, so every registered
+/// broker must report. With `accept_data_loss`, an unclean election replaces [`Verdict::Blocked`]
+/// if any replica's broker is running. It chooses a replica with an offline log only if no running
+/// replica has a log.
 pub fn elect(
     image: &ClusterImage,
     topic_id: Uuid,

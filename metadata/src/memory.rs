@@ -27,7 +27,7 @@ struct Stored {
     record_bytes_max: Option<usize>,
 }
 
-/// The number of recent images that are retained.
+/// How many recent metadata images are kept for `MetadataStore::recent`.
 const RECENT_IMAGES: usize = 16;
 
 /// The point at which a commit is interrupted. The caller cannot tell the two cases apart.

@@ -1,7 +1,7 @@
-//! What a partition records about its replicas from `janus.version` 4 on.
+//! A partition's offline, read-only and removed replicas, recorded from `janus.version` 4 on.
 //!
-//! Most partitions have nothing to record. They then take one pointer more in memory, and have the
-//! encoding and the fingerprint of the earlier levels.
+//! Most partitions have none. For them this costs one pointer in memory, and they are encoded and
+//! hashed exactly as at earlier versions.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -14,9 +14,11 @@ use crate::{BrokerId, Partition};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaState {
     Online,
-    /// Its log directory is full. It joins no ISR, and leads only if no other replica can.
+    /// The replica's log directory is full. The replica cannot join the ISR, and leads only if no
+    /// other replica can.
     ReadOnly,
-    /// Its log is missing or cannot be opened. It joins no ISR, and only an operator can elect it.
+    /// The replica's log is missing or cannot be opened. The replica cannot join the ISR, and only
+    /// an operator can elect it.
     Offline,
 }
 
@@ -32,13 +34,13 @@ pub struct ReplicaStates {
     pub removed: Vec<RemovedReplica>,
     /// The leader epoch that the last unclean election started.
     pub unclean_epoch: Option<i32>,
-    /// Replicas that have not been in the ISR since the last eligible replica shut down uncleanly.
-    /// They may have committed records that it has lost. Stored as part of `removed`.
+    /// Replicas that may have committed records which the last eligible replica lost in an unclean
+    /// shutdown. Each stays listed until it rejoins the ISR. Serialized as entries of `removed`.
     #[serde(skip)]
     pub unreconciled: Vec<BrokerId>,
 }
 
-/// Proof that the replica on `broker` was removed by the change that started `leader_epoch`.
+/// Records that a reassignment removed the replica on `broker`, at the start of `leader_epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedReplica {
     pub broker: BrokerId,
@@ -46,15 +48,16 @@ pub struct RemovedReplica {
 }
 
 impl RemovedReplica {
-    /// A `leader_epoch` that lets the removed replica delete its log only if it is empty, because
-    /// no record precedes this epoch.
+    /// The `leader_epoch` value that forbids a removed replica to delete a non-empty log. Only
+    /// records from before the removal's epoch may be deleted, and none precede epoch 0.
     pub const KEEP_RECORDS: i32 = 0;
-    /// The sentinel leader epoch with which members of `unreconciled` are stored in `removed`.
+    /// [`ReplicaStates::unreconciled`] is serialized as extra entries in the list of removed
+    /// replicas. This `leader_epoch` value marks those entries.
     const UNRECONCILED: i32 = i32::MIN;
 }
 
-/// Immutable, shared [`ReplicaStates`]. Empty states have one representation, without an
-/// allocation.
+/// A shared, immutable pointer to a partition's [`ReplicaStates`]. It is always `None` if they are
+/// empty, which saves an allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionStates(Option<Arc<ReplicaStates>>);
 

@@ -61,7 +61,8 @@ pub enum Record {
     Copied(Position),
     /// The finalized feature levels. Precedes every record that needs them.
     FeatureLevels(FeatureLevels),
-    /// The identity of the store and its recent controller terms.
+    /// A random id of the cluster and its recent controller terms, used to detect a replaced or
+    /// restored metadata store.
     Lineage(Lineage),
     /// Evidence that allows brokers to remove log data. Exports and znodes call it `Tombstone`.
     DeletionProof(DeletionProof),
@@ -150,8 +151,8 @@ pub struct Partition {
     pub leader_epoch: i32,
     /// Increases with any change. Fences concurrent changes of the ISR.
     pub partition_epoch: i32,
-    /// The current leader was elected uncleanly and has not finished recovery. It ends with that
-    /// leadership, because the loss of records was accepted for one election only.
+    /// Whether the leader was elected uncleanly and has not finished recovery. A leader change
+    /// clears this flag, because the loss of records was accepted for one election only.
     pub recovering: bool,
     pub adding_replicas: BrokerIds,
     pub removing_replicas: BrokerIds,
@@ -210,13 +211,13 @@ pub struct DeletionProof {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeletionCause {
     TopicDeleted,
-    /// The replica on `broker` was removed by the change that started `leader_epoch`.
+    /// A reassignment removed the replica on `broker`, at the start of `leader_epoch`.
     Reassigned {
         partition: i32,
         broker: BrokerId,
         leader_epoch: i32,
     },
-    /// The leader of `leader_epoch` may lack committed records.
+    /// The leader of `leader_epoch` was elected uncleanly, so it may lack committed records.
     UncleanElection {
         partition: i32,
         leader_epoch: i32,

@@ -1,9 +1,9 @@
-//! How a cluster continues from a copy of its metadata when its store is lost.
+//! Rebuilds a lost metadata store from a surviving copy of the metadata, such as a broker's.
 //!
 //! The lost store may have changed ISRs and assigned epochs and producer ids after the copy was
-//! made. So no ISR is kept (see `log_report`), and all counters skip ahead. They also stay above a
-//! floor that rises with the clock, because an earlier recovery from the same copy may have left no
-//! trace on the surviving servers.
+//! made. So no ISR is kept (see `log_report`), and epochs and producer ids skip ahead. They also
+//! get a minimum derived from the current time, so that they exceed those of an earlier recovery
+//! from the same copy, which the surviving servers may not know of.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use crate::{
     TopicPartition, Uuid,
 };
 
-/// How far a recovery advances epochs. No partition changes this often between the time of a copy
-/// and the loss of the store.
+/// How much a metadata recovery adds to leader, partition and broker epochs, to avoid reusing any.
+/// No partition changes this often between the saving of a metadata copy and the loss of the store.
 pub const EPOCHS_SKIPPED: i32 = 100_000;
 /// How far a recovery advances producer ids: 100,000 blocks.
 const PRODUCER_IDS_SKIPPED: i64 = 100_000_000;
@@ -35,7 +35,7 @@ const CLOCK_EPOCHS_MAX: u64 = 1 << 30;
 /// 2^53, so that JSON tools do not round them in an export.
 const CLOCK_MS_MAX: u128 = 8_000_000_000_000;
 
-/// A recovery step that the active controller executes.
+/// A command that the active controller executes while the cluster recovers from lost metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Step {
     /// Elects leaders for those of the partitions (topic id, index) whose replicas have reported.
@@ -64,7 +64,7 @@ pub struct RestoreTopic {
     pub replicas: Vec<Vec<BrokerId>>,
     /// The topic's configuration. Ignored if the topic exists.
     pub configs: BTreeMap<String, String>,
-    /// The first leader and partition epoch.
+    /// The initial leader epoch and partition epoch of the restored partitions.
     pub epoch: i32,
 }
 
@@ -107,14 +107,15 @@ impl RestoreTopic {
     }
 }
 
-/// The position of the metadata in a store, given the position `read_at` that the store reports.
-/// Returns `None` if the store holds an incomplete copy from a mode switch.
+/// Returns the controller epoch and offset that tell how recent a store's metadata is. During or
+/// after a mode switch they may differ from `read_at`, which the store itself reports. Returns
+/// `None` if a mode switch has only partly copied the metadata into this store.
 pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Option<Position> {
     let mode = image.mode.as_deref();
     let next = mode.and_then(|mode| mode.next.as_ref());
     if next.is_some_and(|next| next.is(store)) {
-        // The target of a switch has the position that it copied from its source, and none until
-        // the first copy is complete.
+        // This store is the target of a mode switch, so return how far it has copied the source
+        // store. That is `None` until the first full copy is complete.
         return image.copied;
     }
     // A ZooKeeper ensemble that the cluster is about to switch back to is opened with a newer
@@ -127,8 +128,9 @@ pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Optio
     Some(Position { epoch: ControllerEpoch { generation, ..read_at.epoch }, ..read_at })
 }
 
-/// The highest epoch that any broker has had. A broker that returns with an empty disk must not get
-/// its old one.
+/// The highest broker epoch ever assigned, including to brokers that were unregistered since. New
+/// epochs must exceed it, so that a broker that returns with an empty disk never reuses its old
+/// one.
 pub fn last_broker_epoch(image: &ClusterImage) -> i64 {
     let registered = image.brokers.values().map(|broker| broker.epoch);
     registered.chain(image.last_broker_epoch.as_deref().copied()).max().unwrap_or(0)
@@ -141,14 +143,15 @@ pub fn first_epoch(generation: u32, now: Duration) -> i32 {
     seconds.saturating_add(skipped).min(CLOCK_EPOCHS_MAX) as i32
 }
 
-/// The initial records of the new store of `generation`, except for the mode record that lets it
-/// serve. `now` is Unix time.
+/// Builds the records that fill a replacement metadata store from the surviving `copy`. They
+/// exclude the `ModeRecord` that puts the new store into use. `now` is Unix time.
 pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) -> Vec<Record> {
     let now_ms = now.as_millis().min(CLOCK_MS_MAX) as i64;
     let skip = |last: i64, skipped: i64, clock: i64| {
         last.saturating_add(skipped).max(clock + i64::from(generation) * skipped)
     };
-    // A copy without producer ids may predate the first allocation, so skip ahead in that case too.
+    // Skip ahead even if the surviving metadata has no producer ids, because the lost store may
+    // have allocated some later.
     let none = ProducerIds { next: 0, broker: -1, broker_epoch: -1 };
     let ids = copy.producer_ids.as_deref().cloned().unwrap_or(none);
     // The minimum producer id grows with the clock, by one block of 1000 per millisecond.
@@ -165,7 +168,8 @@ pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) ->
     records
 }
 
-/// Converts a record of the surviving metadata copy for the new store. `None` drops it.
+/// Adapts a record of the surviving metadata for the replacement store, raising leader and
+/// partition epochs to at least `floor`. Returns `None` if the record must be dropped.
 fn recovered_record(record: Record, floor: i32) -> Option<Record> {
     let skip = |epoch: i32| epoch.saturating_add(EPOCHS_SKIPPED).max(floor);
     Some(match record {
@@ -175,8 +179,8 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
             } else {
                 it.without_isr()
             };
-            // Keep only the replica states that prevent the deletion of a log. The others may be
-            // outdated, and brokers report theirs again.
+            // Keep only the entries that stop a broker from deleting a log. The rest may be
+            // outdated, and brokers report their offline and read-only replicas again.
             let removed = it.states.removed.iter().copied();
             let states = ReplicaStates {
                 unclean_epoch: it.unclean_epoch(),
@@ -228,7 +232,7 @@ mod tests {
         let found =
             |records: &[Record]| position(&ensemble, &ClusterImage::from_records(records), at(3));
         assert_eq!(found(&[mode(3, &ensemble, None)]), Some(at(3)));
-        // The cluster switched away from the ensemble, which last served in generation 1.
+        // Generation 2 runs on raft, so the metadata left in ZooKeeper is that of generation 1.
         assert_eq!(found(&[mode(2, &raft, None)]), Some(at(1)));
         assert_eq!(found(&[mode(2, &raft, Some(&ensemble))]), None);
         let copied = [mode(2, &raft, Some(&ensemble)), Record::Copied(at(2))];

@@ -36,8 +36,8 @@ pub trait MetadataStore: Send + Sync {
         Vec::new()
     }
 
-    /// Why the store must not serve, if it found, when last opened or loaded, that its contents
-    /// conflict with earlier metadata.
+    /// Returns why this store must not be used, if the last open or load found that it contradicts
+    /// earlier metadata, for example because it was wiped.
     fn conflict(&self) -> Option<Conflict> {
         None
     }

@@ -37,8 +37,8 @@ enum Stored {
     Acls(ResourceAcls),
     UserCredential(UserCredential),
     ClientQuota(ClientQuota),
-    /// The fields of `Partition`, followed by its states. JSON does not use this variant, because
-    /// it can omit a field.
+    /// A `Partition` followed by its replica states. Only the binary encoding needs this variant:
+    /// in JSON, `states` is an optional field of `Partition`.
     PartitionWithStates(#[serde(deserialize_with = "with_states")] Arc<Partition>),
 }
 

@@ -37,7 +37,7 @@ pub enum Mode {
     ZooKeeper,
 }
 
-/// The spelling used in commands and responses.
+/// Formats the mode as `raft` or `zookeeper`, as commands and responses spell it.
 impl std::fmt::Display for Mode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
@@ -52,7 +52,7 @@ impl std::fmt::Display for Mode {
 pub enum Store {
     /// A quorum of controllers.
     Raft {
-        /// Random for each new quorum; nil for the quorum that the cluster was bootstrapped with.
+        /// The raft group id: nil for the cluster's original quorum, and random for each later one.
         group: Uuid,
         /// The voters that bootstrapped the quorum.
         voters: Vec<InitialVoter>,
@@ -114,17 +114,20 @@ pub struct ModeRecord<S = Store> {
     pub left_at_ms: i64,
 }
 
-/// The last known location of the metadata, which a controller persists on its own disk.
+/// A controller's local record of which ZooKeeper ensemble or raft quorum (`home`) has the
+/// metadata.
 ///
-/// It only determines which stores to open, and is never sufficient to let a store serve.
+/// It is persisted on the controller's disk, and only tells it which stores to open. The
+/// [`ModeRecord`] inside a store decides whether that store is in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hint<S = Store> {
     pub generation: u32,
     pub home: S,
-    /// The target store of a switch in progress, or the store that `home` names as its successor.
+    /// The store that the cluster is switching to. It stays set after the switch is committed,
+    /// until this controller sees that store in use.
     pub target: Option<S>,
-    /// An operator declared the stores of all generations below this one lost. This controller
-    /// never serves from them again, even if they come back. 0 if no store was lost.
+    /// Stores with a generation below this number were declared lost by an operator. This
+    /// controller never uses them again, even if they come back. 0 if no store was lost.
     #[serde(default)]
     pub lost_before: u32,
 }
@@ -134,9 +137,9 @@ pub struct Hint<S = Store> {
 pub enum Seen<'a, S = Store> {
     /// The mode record of the home store: the one that the controller believes has the metadata.
     Home(&'a ModeRecord<S>),
-    /// The mode record of the target store that the controller has open.
+    /// The [`ModeRecord`] read from the store that the cluster is switching to.
     Target(&'a ModeRecord<S>),
-    /// Another controller's note of which store has the metadata.
+    /// Another controller's view of which store has the metadata.
     Peer(&'a Hint<S>),
 }
 
@@ -155,28 +158,29 @@ impl Hint {
 }
 
 impl<S: StoreId> Hint<S> {
-    /// Returns this note of the metadata's location, updated with an observation. A controller
-    /// whose generation changes loses any leadership, even if the same store serves again.
+    /// Returns this controller's view of which store has the metadata, updated with `seen`. If the
+    /// generation changes, the controller loses any leadership, even if the store is the same.
     pub fn learn(&self, seen: Seen<'_, S>) -> Self {
         let at = |generation, home: &S, target: Option<&S>| {
             let target = target.filter(|target| !target.is(home)).cloned();
             Self { generation, home: home.clone(), target, lost_before: self.lost_before }
         };
         match seen {
-            // Ignore a store of an older generation that has come back.
+            // Ignore an outdated mode record, which comes from a lost store that has reappeared.
             Seen::Home(mode) if mode.generation < self.generation => self.clone(),
             Seen::Home(mode) if mode.serves.is(&self.home) => {
                 at(mode.generation, &self.home, mode.next.as_ref())
             }
-            // The home store names a successor. Keep it open until the successor is seen to serve,
-            // because the target's leader must read this record from it.
+            // The old store (`home`) has committed the switch. Keep it open until the new store is
+            // seen in use, because the new store's leader must read this record from it.
             Seen::Home(mode) => at(self.generation, &self.home, Some(&mode.serves)),
             Seen::Target(mode) if mode.generation <= self.generation => self.clone(),
             Seen::Target(mode) => match &self.target {
                 Some(target) if mode.serves.is(target) => {
                     at(mode.generation, target, mode.next.as_ref())
                 }
-                // The target has already served, and the cluster has switched away from it again.
+                // This controller is a switch behind: the cluster moved to `target`, and then on to
+                // `mode.serves`. Follow it one store at a time.
                 Some(target) => at(mode.generation - 1, target, Some(&mode.serves)),
                 None => self.clone(),
             },
@@ -188,8 +192,8 @@ impl<S: StoreId> Hint<S> {
         }
     }
 
-    /// Whether the leader of the `home` store is the active controller, given that store's mode
-    /// record.
+    /// Whether the store that this controller believes has the metadata (`home`) is really in use,
+    /// so that its leader is the active controller. `mode` is the record read from that store.
     ///
     /// A record of an older generation belongs to a store that was lost and came back. A record of
     /// a newer generation must first be passed to [`Self::learn`].
@@ -204,11 +208,11 @@ impl<S: StoreId> Hint<S> {
     }
 }
 
-/// Whether a store with the mode record `stored` accepts records that were decided in `generation`.
-/// `new` is the [`ModeRecord`] among them, if any.
+/// Whether a store accepts a commit from a controller of `generation`. `stored` is the store's
+/// current [`ModeRecord`], and `new` is the one in the commit, if any.
 ///
-/// As a result, a store accepts no more writes once it has named its successor, and its generation
-/// never decreases.
+/// A mode switch raises the stored generation, which fences further writes to the old store. The
+/// stored generation never decreases.
 pub fn admits<S>(
     stored: Option<&ModeRecord<S>>,
     generation: u32,
@@ -218,7 +222,8 @@ pub fn admits<S>(
     generation >= stored.generation && new.is_none_or(|new| new.generation >= stored.generation)
 }
 
-/// Applies [`admits`] to a batch. Every store calls this when it commits.
+/// Rejects a commit as fenced if the cluster has since switched away from this store; see
+/// [`admits`]. Every store calls this when it commits.
 pub fn check(
     stored: Option<&ModeRecord>,
     epoch: ControllerEpoch,
@@ -239,9 +244,9 @@ pub fn check(
     Err(CommitError::Fenced { ours: epoch, current })
 }
 
-/// Whether the leader of the `target` store accepts a copied image that has the mode record `sent`
-/// and is at `position`. The target has the mode record `stored`, and has copied its source up to
-/// `copied`.
+/// Whether the `target` store of a mode switch accepts a metadata image from the source store. The
+/// image's mode record (`sent`) must name this target. That record and the image's `position` must
+/// be at least as new as those that the target already has (`stored` and `copied`).
 pub fn follows<S: StoreId, P: PartialOrd>(
     target: &S,
     stored: Option<&ModeRecord<S>>,
@@ -258,13 +263,14 @@ pub fn follows<S: StoreId, P: PartialOrd>(
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Confirmation<S = Store, P = (Position, u64)> {
     pub target: S,
-    /// The copied position in the source, and the fingerprint of the image at that position.
+    /// How far the target has copied the source store, and the hash of the metadata at that
+    /// position.
     pub holds: P,
 }
 
-/// The mode record with which the active controller commits the switch, or `None` until the target
-/// has confirmed every decided change. `mode` is the store's current record, and `decided`
-/// identifies its current image.
+/// Builds the [`ModeRecord`] that commits a mode switch, from the current record `mode`. Returns
+/// `None` until the target store has confirmed that it holds the active controller's latest
+/// metadata, which `decided` identifies.
 pub fn successor<S: StoreId, P: PartialEq>(
     mode: &ModeRecord<S>,
     decided: &P,
@@ -282,9 +288,9 @@ pub fn successor<S: StoreId, P: PartialEq>(
     })
 }
 
-/// Whether the leader of the `target` store must complete the switch: the source's mode record
-/// `source` names the target as serving, and the target does not have that record yet. The leader
-/// verifies the copy first.
+/// Whether the source store has committed a mode switch to `target` that the target has not
+/// recorded yet. If so, the target's leader verifies the copied metadata and completes the switch.
+/// `source` and `stored` are the mode records of the source and the target.
 pub fn takes_over<S: StoreId>(
     target: &S,
     stored: Option<&ModeRecord<S>>,

@@ -1,8 +1,8 @@
-//! Decides whether a mode switch may overwrite the contents of its target store.
+//! Decides whether a switch between ZooKeeper and raft may overwrite the data in its target store.
 //!
-//! The cluster id proves nothing, because operators copy it between clusters. Randomly generated
-//! ids do: two images that share one have a common origin, at any feature level and whether or not
-//! the other cluster is running.
+//! A matching cluster id does not show that the data is this cluster's, because operators reuse
+//! cluster ids. The check instead looks for a shared random id, such as a topic id. That works at
+//! any feature level, and whether or not the other cluster is running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{BrokerId, ClusterImage, ControllerId, Store, Uuid};
 
-/// What a store contains, and which servers have a session with it.
+/// The metadata in the target store of a mode switch, and the servers that have a session with it.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     pub image: ClusterImage,
@@ -42,14 +42,15 @@ pub enum TargetError {
 
 const ADVICE: &str = "choose an empty chroot (--zookeeper HOST:PORT/CHROOT)";
 
-/// Accepts `found` if it is empty or has the same origin as `source`.
+/// Checks that the metadata `found` in the target store is empty, or from the same cluster as
+/// `source`.
 pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), TargetError> {
     if is_empty(found) {
         return Ok(());
     }
     let ours: BTreeSet<Uuid> = random_ids(source).collect();
-    // Shared ids are not enough: the same servers may have bootstrapped a second store, for example
-    // under a mistyped chroot.
+    // Also compare the ids generated at bootstrap. Other ids can match if the same servers
+    // bootstrapped a second store, for example under a mistyped chroot.
     let bootstrapped_apart =
         bootstrap_id(source).zip(bootstrap_id(found)).is_some_and(|(a, b)| a != b);
     if random_ids(found).any(|id| ours.contains(&id))

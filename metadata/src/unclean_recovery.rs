@@ -1,9 +1,10 @@
 //! The election after the last eligible replica has returned from an unclean shutdown (KIP-966).
 //!
 //! That replica may have lost the end of its log in a power failure, or run on a restored disk. It
-//! stays in the ELR, and the partition loses its last known leader, which marks it as unverified.
-//! All replicas then report their log ends. The controller gives up on a broker that is down after
-//! a timeout, unless its replica is in the last known ELR.
+//! stays in the ELR, but the controller clears the partition's last known leader, to signal that
+//! the logs must be compared first. All replicas then report their log ends. The controller waits
+//! indefinitely for members of the last known ELR, and up to a timeout for other brokers that are
+//! down.
 
 use mutants::{Mutant, RecoveryPath};
 use uuid::Uuid;
@@ -16,11 +17,11 @@ use crate::{BrokerId, BrokerIds, ClusterImage, DeletionCause, Partition, Replica
 /// ends that it compares.
 pub const LEVEL: Level = 3;
 
-/// Elects the unverified replica, unless another one has a more complete log. `None`: the partition
-/// has to wait.
+/// Elects the last eligible replica after its unclean shutdown, unless another replica has a more
+/// complete log. Returns `None` if the election has to wait.
 ///
-/// It waits for that replica, for the [`required_replicas`], and for all others that have an entry
-/// in `reports`, even an empty one.
+/// It needs the log ends of the last eligible replica, the [`required_replicas`], and all other
+/// replicas that have an entry in `reports`, even an empty one.
 pub fn elect(
     image: &ClusterImage,
     topic_id: Uuid,
@@ -60,8 +61,8 @@ pub fn elect(
     })
 }
 
-/// The other replicas whose logs [`elect`] compares, however long that takes: those of the last
-/// known ELR, except for unregistered brokers and offline logs.
+/// The replicas whose log ends [`elect`] waits for without a timeout: the members of the last known
+/// ELR, except for unregistered brokers and offline logs.
 pub fn required_replicas(image: &ClusterImage, partition: &Partition) -> BrokerIds {
     if partition.unverified_replica().is_none() || mutants::active(Mutant::ForgetLastKnownElr) {
         return BrokerIds::new();
@@ -82,8 +83,9 @@ fn candidates(
     // no other replica replaces that log.
     let Some(&(_, own)) = logs.iter().find(|(id, _)| *id == last) else { return only_last };
     if own.end.epoch.is_none() {
-        // The last replica's log is empty, so it has no epoch by which to detect that another log
-        // diverged. Consider only logs that are longer, and committed up to its end offset.
+        // The last eligible replica's log is empty, so leader epochs cannot show whether another
+        // log diverged from it. Consider another log only if it extends past `end`, and its high
+        // watermark has reached `end`.
         let end = own.end.offset;
         logs.retain(|(id, log)| *id == last || log.committed.offset >= end && log.end.offset > end);
     }

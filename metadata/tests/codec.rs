@@ -54,7 +54,8 @@ fn added_by(level: Level) -> String {
         // Print `DeletionProof` under its serialized name, which the golden files use.
         line("record", format!("{record:?}").replace("DeletionProof", "Tombstone"), bytes);
     }
-    // Servers of different versions compare fingerprints, so pin them too.
+    // Also put the image's fingerprint in the golden file, because servers of different releases
+    // must compute the same one.
     let mut held = sample_records();
     held.retain(|it| {
         it.level() <= level

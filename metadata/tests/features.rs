@@ -16,7 +16,8 @@ use metadata::{
 const TRANSACTIONS: &str = "transaction.version";
 const GROUPS: &str = "group.version";
 
-/// A table with features that depend on `janus.version`.
+/// A feature table for tests, in which the transaction and group features require different levels
+/// of `janus.version`.
 const EXTENDED: Table = Table(&[
     Row { feature: JANUS_VERSION, level: 2, requires: 2 },
     Row { feature: JANUS_VERSION, level: 3, requires: 3 },
@@ -100,8 +101,8 @@ fn controller() -> Controller {
     }
 }
 
-/// A cluster at the initial level with a fenced broker 2, and a request with a report from every
-/// server.
+/// Returns a cluster at `janus.version` 1 in which broker 2 is fenced, and a request to upgrade it
+/// in which every server reports support for the latest level.
 fn upgraded() -> (ClusterImage, UpdateFeatures) {
     let image = ClusterImage::from_records(&[
         Record::Controller(controller()),

@@ -119,7 +119,8 @@ impl World {
         let epochs = self.epochs.entry((id, after.id.clone())).or_insert((-1, -1));
         let known = before.partitions.get(&after.id);
         if id.is_nil() || known.is_none() {
-            // The topic or the partition is still being created.
+            // The topic or partition is being created, so record its initial state and skip the
+            // checks.
             *epochs = (after.leader_epoch, after.partition_epoch);
             let holders = after.isr.iter().copied().collect();
             self.data.insert(after.id.clone(), Data { complete: holders });
@@ -176,7 +177,8 @@ impl World {
             );
         }
         if !data.complete.contains(&leader) {
-            // From now on, the new leader's log defines the partition's contents.
+            // The new leader lacks acknowledged records. Accept that loss, and treat its log as the
+            // complete one from now on.
             data.complete = BTreeSet::from([leader]);
         }
     }

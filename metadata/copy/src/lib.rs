@@ -16,14 +16,14 @@ const BYTES_MAX: usize = 1 << 30;
 /// names.
 const LOGS_PER_MESSAGE: usize = 5000;
 
-/// Where a copy of the metadata was found. Among equal copies, a recovery prefers the later
-/// variant.
+/// Where a copy of the cluster metadata was found. When a lost metadata store is recovered and
+/// several copies are equal, the one whose variant is listed last is preferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// A placeholder with only the cluster id: all topics are restored from the brokers' logs. It
-    /// is never sent.
+    /// No metadata is used, so all topics are restored from the brokers' partition logs. This
+    /// placeholder has only the cluster id, and is never sent over gRPC.
     Logs,
-    /// The metadata that a broker had before the latest recovery.
+    /// The metadata that a broker had before a lost metadata store was last rebuilt.
     Superseded,
     Export,
     /// The store to which a mode switch was copying the metadata.
@@ -63,7 +63,8 @@ pub struct ImageCopy {
     pub position: Position,
     /// The hash of the whole image. It is set even in a summary, which omits the image.
     pub fingerprint: u64,
-    /// The metadata. Empty if only a summary was sent, or if the broker has no metadata.
+    /// The cluster metadata. Empty if the sender was asked to omit it, or is a broker that has
+    /// none.
     pub image: Arc<ClusterImage>,
     /// The state of the sender's partition logs. `None` unless the sender is a broker whose release
     /// reports them.
@@ -111,7 +112,8 @@ impl ImageCopy {
                 identity::is_same_store(&earlier.image, &self.image)
                     || earlier.image.brokers.is_empty()
             }
-            // Tolerate a different fingerprint in an exported file, which lacks the mode record.
+            // An exported file omits the `ModeRecord`, so its fingerprint may differ even if the
+            // metadata is the same. Compare `hash()` instead, which ignores that record.
             Err(conflict) if conflict.kind == ConflictKind::Edited => {
                 [self.origin, earlier.origin].contains(&Origin::Export)
                     && (self.position.offset != earlier.position.offset

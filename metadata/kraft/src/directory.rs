@@ -10,7 +10,7 @@ use metadata::adopted::LogEnd;
 use crate::error::corrupt;
 use crate::{KraftMetadata, LogError, ReadError, Replay};
 
-/// Whether the last segment may end within a batch.
+/// How to treat a partial record batch at the end of the last log segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
     /// Accept a partial last batch, because Kafka is running and may be appending.

@@ -45,8 +45,8 @@ impl Replay {
         if !is_complete {
             return Err(corrupt("the snapshot has no footer"));
         }
-        // `kafka-storage format` wrote this snapshot. Only its voters count, because the first
-        // leader copies its own bootstrap records to the log.
+        // A snapshot at offset 0 was written by `kafka-storage format`. Keep its voters but discard
+        // its records, because the first leader writes its own bootstrap records to the log.
         if end.offset == 0 {
             replay.state = State::default();
         }

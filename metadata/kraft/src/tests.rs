@@ -75,7 +75,7 @@ fn the_snapshot_and_the_log_agree_on_what_was_kept() {
     // The user has a credential for each mechanism.
     assert_eq!(counts, [1, 1, 2, 1]);
     assert_eq!(image.feature_levels.as_ref().unwrap().level("transaction.version"), 2);
-    // The shutdown removed the leader.
+    // The partition has no leader, because its only broker was shut down.
     let partition = image.partition(&"kept".into(), 0).unwrap();
     assert_eq!(
         (partition.leader, partition.leader_epoch, &*partition.replicas),

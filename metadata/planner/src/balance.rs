@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use super::load::Load;
 use super::{Brokers, Placement, Sizes, changed};
 
-/// A broker is balanced if its bytes are within 1/25 of the mean. Such brokers are less than 10 %
-/// apart.
+/// A broker counts as balanced if the total size of its replicas differs from the mean by at most
+/// the mean divided by this number (4 %). Balanced brokers are less than 10 % apart.
 const TOLERANCE_DIVISOR: u64 = 25;
 const TOLERANCE_BYTES_MIN: u64 = 64 << 10;
 /// The maximum number of searches for replicas to swap, each of which reads the whole assignment.
@@ -40,7 +40,8 @@ pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Ve
     changed(partitions, load.finish())
 }
 
-/// Moves replicas to the brokers that `choose` names, until it names none.
+/// Moves each replica to the broker that `choose(load, partition, current_broker)` returns, and
+/// repeats until no replica moves.
 fn move_replicas(load: &mut Load<'_>, choose: impl Fn(&Load<'_>, usize, i32) -> Option<i32>) {
     let (indexes, mut moved) = (load.largest_first(), true);
     while std::mem::take(&mut moved) {
@@ -67,7 +68,8 @@ fn spread_topic(load: &Load<'_>, index: usize, source: i32) -> Option<i32> {
     })
 }
 
-/// The brokers that can take a replica without making its topic less even.
+/// The brokers to which the replica of partition `index` on `source` can move, and that have fewer
+/// replicas of its topic than `source` has.
 fn neutral_targets(load: &Load<'_>, index: usize, source: i32) -> impl Iterator<Item = i32> {
     let replicas = move |id| load.in_topic(index, id).replicas;
     load.targets(index, source).filter(move |id| replicas(*id) < replicas(source))
@@ -106,7 +108,8 @@ fn level_counts(
     targets.min_by_key(|id| load.total(*id).replicas)
 }
 
-/// Exchanges two replicas of one topic between the most uneven brokers that allow it.
+/// Swaps a large and a small replica of one topic between two brokers, trying the brokers with the
+/// largest difference in bytes first. Returns whether it found a swap.
 fn swap_replicas(load: &mut Load<'_>, even: &RangeInclusive<u64>, searches: &mut usize) -> bool {
     let brokers = load.brokers;
     let ids = move || brokers.available();
@@ -125,7 +128,8 @@ fn swap_replicas(load: &mut Load<'_>, even: &RangeInclusive<u64>, searches: &mut
     false
 }
 
-/// The partitions on `source` and on `target` whose sizes differ by closest to half of `excess`.
+/// Picks a partition on `source` and a smaller one of the same topic on `target` to swap. `source`
+/// has `excess` more bytes than `target`, so the best pair differs in size by half of that.
 fn find_swap(load: &Load<'_>, source: i32, target: i32, excess: u64) -> Option<(usize, usize)> {
     let indexes = load.largest_first();
     let movable = |from: i32, to: i32| {

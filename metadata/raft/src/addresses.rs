@@ -68,7 +68,8 @@ impl AddressTracker {
             self.first_responding(key, &self.configured.bootstrap_servers).await;
             return None;
         };
-        // Retry the preferred addresses: the member may have started just after they were tried.
+        // Try the higher-priority addresses once more, because the member may have started just
+        // after they failed.
         let best = self.first_responding(key, &candidates[..first]).await.unwrap_or(first);
         let endpoint = candidates[best].clone();
         self.links.routes.set(key, &endpoint);

@@ -26,26 +26,27 @@ use crate::types::{decode, encode};
 const FILE_BYTES: usize = 64;
 const CHECKSUM_BYTES: usize = 4;
 
-/// Identifies how far the database had been written at one moment.
+/// A position in the write history of the raft log's RocksDB database. It is saved after each sync,
+/// to detect lost writes at the next start.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct SyncPoint {
     /// RocksDB's count of writes.
     pub sequence: u64,
-    /// A checksum of the last index, the vote and the other values. `None` if a concurrent write
-    /// interfered with reading them.
+    /// A checksum of the last raft log index and the named values, such as the vote. `None` if a
+    /// concurrent write interfered with reading them.
     pub digest: Option<u64>,
 }
 
 impl SyncPoint {
-    /// Whether a database in this state is at least as recent as `synced`: it has more writes, or
-    /// as many and no differing digest.
+    /// Whether the database still has every write up to `synced`: its sequence number is higher, or
+    /// it is equal and the digest matches (if `synced` has one).
     pub(crate) fn covers(self, synced: Self) -> bool {
         let same_contents = synced.digest.is_none() || self.digest == synced.digest;
         self.sequence > synced.sequence || (self.sequence == synced.sequence && same_contents)
     }
 }
 
-/// The open checkpoint file.
+/// The open checkpoint file, which records how far the raft log has been synced to disk.
 pub(crate) struct Checkpoint {
     file: File,
     directory_id: Uuid,
@@ -53,8 +54,8 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Reads the sync point. Returns `None` if there is no file, or if the controller was
-    /// reformatted and is a new voter.
+    /// Reads how far the raft log is known to have been synced to disk. Returns `None` if there is
+    /// no checkpoint file, or if the controller was reformatted and is a new voter.
     pub(crate) fn read(path: &Path, directory_id: Uuid) -> Result<Option<SyncPoint>, OpenError> {
         let file = match File::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -74,14 +74,14 @@ impl Database {
         }
     }
 
-    /// A value, or `None` when it was never written.
+    /// Reads and decodes a named value, such as the raft vote. `None` if it was never written.
     pub(crate) fn get<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         let value = self.storage.get(name)?;
         let decoded = value.map(|bytes| decode(|| format!("the raft store's {name}"), &bytes));
         Ok(decoded.transpose()?)
     }
 
-    /// Writes a value, which is durable after the next sync.
+    /// Writes a named value, such as the raft vote. It is durable after the next sync.
     pub(crate) fn put(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         self.storage.put(name, encode(value))
     }

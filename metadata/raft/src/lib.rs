@@ -1,5 +1,7 @@
 //! Cluster metadata in a raft quorum of controllers: `MetadataStore` on openraft and RocksDB.
 //!
+//! The diagram shows which modules each of the controller's calls (left) passes through.
+//!
 //! ```text
 //!   controller                    this crate                               disk, peers
 //!  ------------   ------------------------------------------------------   -------------
@@ -14,8 +16,7 @@
 //! `peer`, `sender`, `service`, `groups`. Bootstrap, elections and membership changes: `bootstrap`,
 //! `leadership`, `ticking`, `failover`, `quorum`, `precondition`, `joint_consensus`. All of it runs
 //! on a dedicated thread (`thread`). `checkpoint` and `wal` detect a log that has lost synced
-//! writes.
-//! `addresses` and `routes` follow voters that move.
+//! writes. `addresses` and `routes` track voters whose address changes.
 //!
 //! This crate contains no controller logic. It applies the records that it is given, unchanged.
 

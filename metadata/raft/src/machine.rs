@@ -25,7 +25,8 @@ type MachineSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Snap
 /// Larger batches are applied on a blocking thread: they take milliseconds, and must not delay
 /// heartbeats.
 const INLINE_BYTES_MAX: usize = 32 << 10;
-/// The number of recent images that are kept. They share all unchanged data.
+/// How many recent metadata images are kept, so that a new active controller can send brokers only
+/// the changes that they missed. The images share all unchanged data.
 const RECENT_IMAGES: usize = 16;
 
 /// The state that results from the entries applied so far.
@@ -145,7 +146,7 @@ pub(crate) struct StateMachine {
     latest: Latest,
 }
 
-/// The snapshot that a lagging peer would be sent.
+/// The latest snapshot, which the leader sends to followers that are too far behind.
 #[derive(Clone, Default)]
 struct Latest(Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>);
 
@@ -273,8 +274,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let write = move || snapshot::write(&directory, &state);
         let snapshot = match self.blocking_work.run(write).await {
             Ok(snapshot) => snapshot,
-            // Return the previous snapshot, because an error would stop openraft. It then keeps the
-            // log and tries again after the next interval.
+            // Return the previous snapshot instead of an error, which would stop openraft. The raft
+            // log is then kept, and openraft tries again when the next snapshot is due.
             Err(error) => {
                 tracing::error!("Failed to write a metadata snapshot; keeping the log: {error}");
                 let empty = || Snapshot {

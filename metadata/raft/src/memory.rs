@@ -32,8 +32,8 @@ struct Contents {
     unsynced: VecDeque<Change>,
     /// The total number of changes that have been synced.
     syncs: u64,
-    /// Identifies the process that opened the disk last. All earlier ones have closed it or
-    /// crashed.
+    /// The id of the simulated process that opened the disk last. Earlier processes have closed the
+    /// disk or crashed.
     owner: u64,
 }
 

@@ -182,8 +182,8 @@ impl RaftStore {
             if let Err(rejection) = precondition::check(&raft, &change, lease).await {
                 return Err(QuorumError::Invalid(rejection.to_string()));
             }
-            // openraft performs the second step of a change in this future. Spawn it, so that it
-            // completes even after the timeout.
+            // Spawn `change_membership`, so that it continues after our timeout. If it were
+            // dropped, the quorum would stay in joint consensus.
             let changing =
                 tokio::spawn(async move { raft.change_membership(change, retain).await });
             let changed = async { changing.await.expect("a change does not panic") };

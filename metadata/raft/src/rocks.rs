@@ -28,8 +28,8 @@ use crate::types::FormatError;
 use crate::wal;
 
 const LOG: &str = "log";
-/// The column family for the vote, the identity and other values. It is the default one, because
-/// every additional family costs syncs at the first start.
+/// The column family for named values, such as the raft vote and this voter's identity. It is
+/// RocksDB's default family, because every additional one costs syncs at the first start.
 const META: &str = rocksdb::DEFAULT_COLUMN_FAMILY_NAME;
 
 /// The lock file that is held while the database is open. RocksDB has its own lock, but a second
@@ -58,7 +58,8 @@ impl Rocks {
             TryLockError::WouldBlock => OpenError::Locked(path.clone()),
             TryLockError::Error(error) => OpenError::Io(error),
         })?;
-        // The checkpoint is outside the directory, so that it survives the directory's removal.
+        // Keep the file that records the last sync outside the database directory, so that a
+        // deleted database can be detected.
         let checkpoint = directory.with_extension("checkpoint");
         // Opening for writing discards whatever follows an invalid record, so check first.
         wal::check(&path)?;
@@ -67,7 +68,8 @@ impl Rocks {
         }
         let failed = |error| open_error(&path, error);
         let db = DB::open_cf_with_opts(&options(), &path, families()).map_err(failed)?;
-        // The recovered state is already durable: on open, RocksDB writes it to synced table files.
+        // Record the current state as synced: on open, RocksDB writes everything that it recovers
+        // to synced table files.
         let recovered = sync_point(&db).map_err(failed)?;
         let checkpoint = Mutex::new(Checkpoint::create(&checkpoint, directory_id, recovered)?);
         Ok(Self(Arc::new(RwLock::new(Some(Locked { db, checkpoint, _lock: lock })))))
@@ -76,7 +78,8 @@ impl Rocks {
     fn sync_blocking(&self) -> io::Result<()> {
         let open = self.0.read().expect("close does not panic");
         let Locked { db, checkpoint, .. } = open.as_ref().ok_or_else(closed)?;
-        // Take the sync point before the flush, because this sync may not cover later writes.
+        // Read the write position to checkpoint before flushing the WAL, because the flush may not
+        // cover later writes.
         let point = sync_point(db).map_err(|error| io_error(db, error))?;
         db.flush_wal(true).map_err(|error| io_error(db, error))?;
         checkpoint.lock().unwrap_or_else(PoisonError::into_inner).advance(point)
@@ -177,7 +180,7 @@ impl Storage for Rocks {
     }
 }
 
-/// Checks, without changing it, that the database has everything up to `synced`.
+/// Opens the database read-only, and checks that it has every write up to the last known sync.
 fn check_complete(path: &Path, synced: SyncPoint, checkpoint: &Path) -> Result<(), OpenError> {
     let lost = |what: &str| {
         OpenError::Corrupt(format!(

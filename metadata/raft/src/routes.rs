@@ -32,7 +32,8 @@ impl Routes {
         self.lock().entry(key).or_default().address = Some(address.into());
     }
 
-    /// Resets a member's route to the `stored` address, unless it is among the `candidates`.
+    /// Falls back to the member's address in the raft membership (`stored`) if the address in use
+    /// is not among the `candidates`.
     pub(crate) fn restrict(&self, key: NodeKey, candidates: &[String], stored: &str) {
         if self.get(key).is_none_or(|it| !candidates.contains(&it)) {
             self.set(key, stored);

@@ -143,7 +143,8 @@ impl Service for RaftService {
             self.links.identity.check_ignoring_directory(&frame)?,
             authenticated.as_ref(),
         )?;
-        // The request is empty unless the sender announces its address.
+        // If the Hello request contains the sender's address, remember it. Other Hello requests are
+        // empty.
         if let Ok(Some(endpoint)) = message(&frame) {
             self.links.routes.record_announcement(from, endpoint);
         }
@@ -200,7 +201,8 @@ impl Service for RaftService {
                     .map(|request| (request, frames))
             }
         });
-        // A heartbeat arrives on its own stream, as a first request without entries.
+        // Read the first request to detect a heartbeat, which has no entries and arrives on its own
+        // stream.
         let mut requests = Box::pin(requests.fuse());
         let (heartbeat, first) = match requests.next().await {
             Some(first) if first.entries.is_empty() => (Some(first), None),
@@ -330,11 +332,12 @@ async fn handle_heartbeat(
     }
 }
 
-/// Starts an election if this controller knows another leader for the term of a heartbeat.
+/// Starts an election if a heartbeat reveals that two leaders were elected in the same term.
 ///
 /// That happens only if voters forgot their votes, as when they are restored from backups. Neither
-/// vote is higher, so openraft would ignore the leader until its term ends. In a new term this
-/// controller follows again, and the store identity check finds out whether the logs have diverged.
+/// leader outranks the other, so openraft would ignore the heartbeats until the term ends. In a new
+/// term this controller follows again, and `metadata::identity` detects whether the logs have
+/// diverged.
 async fn end_term_with_two_leaders(raft: &Raft, own: Vote, received: Vote) -> Result<(), Status> {
     let (known, sender) = (own.leader_id, received.leader_id);
     if !own.committed || known.term != sender.term || known.voted_for == sender.voted_for {

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 /// returned. A crash may lose the newest writes, but never leaves a gap.
 #[async_trait]
 pub trait Storage: Send + Sync + 'static {
-    /// A value, or `None` when it was never put.
+    /// Reads a named value, such as the raft vote. `None` if it was never written.
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
 
     fn put(&self, name: &str, value: Vec<u8>) -> io::Result<()>;
@@ -21,7 +21,8 @@ pub trait Storage: Send + Sync + 'static {
     /// Appends the entries atomically: after a crash, all or none of them exist.
     fn append(&self, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()>;
 
-    /// Removes entries, and atomically writes `value` if it is given.
+    /// Removes a range of log entries. A `value` (name and bytes) is stored in the same atomic
+    /// write.
     fn remove(&self, entries: Range<u64>, value: Option<(&str, Vec<u8>)>) -> io::Result<()>;
 
     /// Passes the entries to `take` in order, until it returns false.
@@ -44,9 +45,9 @@ pub trait Storage: Send + Sync + 'static {
 /// Where blocking disk I/O runs.
 #[derive(Clone, Copy, Debug)]
 pub enum BlockingWork {
-    /// On tokio's blocking threads, so that heartbeats continue meanwhile.
+    /// Run disk I/O on tokio's blocking threads, so that it does not delay raft heartbeats.
     OnThreads,
-    /// On the calling thread. A simulation is deterministic only if it runs on one thread.
+    /// Run disk I/O on the calling thread. A simulation is deterministic only on a single thread.
     InPlace,
 }
 

@@ -301,7 +301,8 @@ impl RaftStore {
     }
 }
 
-/// The database and the newest valid snapshot, if together they hold the log without a gap.
+/// Opens the raft log's database and the newest valid snapshot. Fails if a log entry is missing
+/// from both.
 async fn open_verified(
     storage: Arc<dyn Storage>,
     config: &RaftConfig,

@@ -35,11 +35,11 @@ impl LeaderContact {
 
 /// What this controller currently needs a timer for.
 enum Need {
-    /// No timer can expire for this long.
+    /// openraft's ticks can be suspended for this long, because no raft timer can expire sooner.
     Nothing(Duration),
     /// The leader must send the next heartbeat.
     Heartbeat,
-    /// An election may be due.
+    /// openraft must keep ticking, because the election timeout may expire.
     Election,
 }
 
@@ -69,7 +69,8 @@ pub(crate) async fn run(raft: Raft, leader_contact: Arc<LeaderContact>, timing: 
             }
             Need::Election => silence_max,
         };
-        // The metrics channel closes only on shutdown.
+        // Wait for a change in raft's state or the timeout. Exit if the channel closes, which means
+        // that raft has shut down.
         let changed = tokio::time::timeout(again, metrics.changed());
         if changed.await.is_ok_and(|changed| changed.is_err()) {
             return;

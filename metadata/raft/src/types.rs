@@ -107,7 +107,8 @@ pub(crate) enum FormatError {
 }
 
 impl FormatError {
-    /// Converts a record decoding error of the crate `metadata`.
+    /// Converts an error from decoding metadata records. `what` names the data in the error
+    /// message.
     pub(crate) fn of_records(what: String, error: DecodeError) -> Self {
         match error {
             DecodeError::NewerFormat { found } => {

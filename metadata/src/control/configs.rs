@@ -78,7 +78,7 @@ fn partitions_of<'a>(
 }
 
 impl AlterConfigs {
-    /// The values that the resource would have after this change.
+    /// Returns the config that would result from applying this request to `before`.
     pub fn preview(
         &self,
         before: &BTreeMap<String, String>,

@@ -31,9 +31,9 @@ use crate::{BrokerId, BrokerIds, Partition, ReplicaState, unclean_recovery};
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     state: State<'a>,
-    /// A broker to treat as fenced, regardless of the image.
+    /// A broker that this election treats as fenced, whatever its state in the metadata image.
     leaving: Option<BrokerId>,
-    /// A broker to treat as active, regardless of the image.
+    /// A broker that this election treats as active, whatever its state in the metadata image.
     joining: Option<BrokerId>,
     /// A broker that may have lost records that it had acknowledged.
     stopped_uncleanly: Option<BrokerId>,
@@ -42,7 +42,7 @@ pub(super) struct Rules<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Election {
-    /// The current leader stays if it can.
+    /// Elect a new leader only if the current one can no longer lead.
     Needed,
     /// The preferred replica takes over if it can.
     Preferred,
@@ -82,7 +82,8 @@ impl<'a> Rules<'a> {
         Self { election: Election::Unclean, ..self }
     }
 
-    /// Whether the only replica that could lead a partition may have lost records that others have.
+    /// Whether the election must first compare the replicas' logs, because the last eligible
+    /// replica shut down uncleanly and may have lost records that others have.
     fn must_verify_last_replica(&self, partition: &Partition) -> bool {
         self.stopped_uncleanly.is_some_and(|id| *partition.elr == [id])
             && partition.isr.is_empty()

@@ -65,7 +65,7 @@ impl Server {
         controllers.chain(image.brokers.keys().copied().map(Self::Broker))
     }
 
-    /// The registered incarnation.
+    /// The incarnation id with which this server is registered in `image`.
     pub fn incarnation(self, image: &ClusterImage) -> Option<Uuid> {
         match self {
             Self::Controller(id) => image.controllers.get(&id).map(|it| it.incarnation),
@@ -86,8 +86,8 @@ impl fmt::Display for Server {
 /// The highest level that a running server supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The incarnation that was registered when the server reported. A later one may run another
-    /// build.
+    /// The server's incarnation id when it reported `max_level`. After a restart it may run another
+    /// build, so the report applies only to this incarnation.
     pub incarnation: Option<Uuid>,
     pub max_level: Level,
 }
@@ -109,8 +109,8 @@ pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> Outcome 
     }
     let next = FeatureLevels { epoch: current.epoch.saturating_add(1), levels };
     let target = next.level(JANUS_VERSION);
-    // Only a higher `janus.version` needs these checks: every registered server supports the
-    // current one, and so all features that it enables.
+    // Check that servers and topics are ready only if `janus.version` rises. Every registered
+    // server already supports the current version, and all features that it enables.
     if target > image.level() {
         let mut obstacles = unready_servers(image, request, target);
         obstacles.extend(misconfigured_topics(image));

@@ -115,7 +115,8 @@ pub enum Command {
         partition: TopicPartition,
         replicas: Option<Vec<BrokerId>>,
     },
-    /// Starts or aborts a mode switch. Contains the current mode record with a different `next`.
+    /// Starts or aborts a switch between ZooKeeper and raft. The argument is the current
+    /// `ModeRecord`, with `next` set to the target store, or to `None` to abort.
     ChangeMode(ModeRecord),
     /// Unregisters a decommissioned controller. If it is still running, it registers again with the
     /// next active controller.
@@ -236,8 +237,9 @@ pub type Outcome = Result<Vec<Record>, ControlError>;
 pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> Outcome {
     let mut records = decide_changes(defaults, image, command)?;
     if image.level() >= DATA_SAFETY {
-        // To keep failovers fast, fencing skips the search for removed replicas. If it does
-        // complete a reassignment, the removed replica's log may stay on disk, unserved.
+        // To keep failovers fast, assume that fencing a broker removes no replicas. If it does
+        // complete a reassignment, the removed replica gets no `DeletionProof`, so its broker may
+        // leave the unused log on disk.
         let assignments = match command {
             Command::FenceBroker { .. } => Assignments::Unchanged,
             _ => Assignments::MayHaveChanged,

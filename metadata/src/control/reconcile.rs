@@ -1,4 +1,5 @@
-//! The first commands of a new cluster and of a new controller.
+//! Initializes a new cluster's metadata, and completes changes that a controller failover
+//! interrupted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

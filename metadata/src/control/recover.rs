@@ -45,8 +45,8 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
     }
 }
 
-/// Extends the retention of recovered topics, so that an outdated setting does not delete records
-/// that a broker with newer metadata has kept.
+/// Raises topic retention settings to those that brokers report. Metadata recovered from an older
+/// copy may have a shorter retention, which would delete records that the brokers have kept.
 fn extend_retention(state: State<'_>, reports: &LogReports) -> impl Iterator<Item = Record> {
     let mut topics: BTreeMap<ConfigResource, Retention> = BTreeMap::new();
     for ((topic_id, index), log) in reports.values().flat_map(|it| &it.logs) {

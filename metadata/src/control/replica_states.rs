@@ -5,11 +5,12 @@ use super::state::State;
 use crate::features::REPLICA_STATES;
 use crate::{BrokerId, Partition, RemovedReplica, ReplicaStates};
 
-/// The number of removed replicas that a partition remembers. A broker whose entry was dropped
-/// keeps its log on disk, unserved.
+/// The maximum length of a partition's list of removed replicas. A broker that returns after its
+/// entry was evicted leaves the unused log on disk instead of deleting it.
 const REMOVED_MAX: usize = 8;
 
-/// Updates the states for the change from `before` to `after`, which has its final leader epoch.
+/// Updates `after.states` (offline, read-only and removed replicas, and the last known ELR) when a
+/// partition changes from `before` to `after`. The caller must have set the new leader epoch.
 pub(super) fn update(
     state: State<'_>,
     before: &Partition,
@@ -49,15 +50,15 @@ pub(super) fn update(
 
     states.removed.retain(|it| !is_replica(&it.broker));
     if may_have_lost_records {
-        // Make previously removed replicas keep their logs: the crash may have preceded their
-        // removal, so they may have the lost records.
+        // The last eligible replica shut down uncleanly, possibly before these replicas were
+        // removed. They may have records that it lost, so make them keep their logs.
         states.removed.iter_mut().for_each(|it| it.leader_epoch = RemovedReplica::KEEP_RECORDS);
     }
     for &broker in before.replicas.iter().filter(|id| !is_replica(id)) {
         let leader_epoch = match is_unreconciled(&broker) {
             true => RemovedReplica::KEEP_RECORDS,
-            // Add no entry for an active broker. It learns of the removal at once, before the
-            // cluster-wide `DeletionProof` of it is dropped.
+            // Do not list an active broker in `removed`. It reads the removal's `DeletionProof` at
+            // once, before newer proofs evict it from the metadata.
             false if state.image.is_active(broker) => continue,
             false => after.leader_epoch,
         };

@@ -13,7 +13,8 @@ pub enum ConflictKind {
     Edited,
 }
 
-/// The reason why a store must not serve.
+/// The error for a metadata store that contradicts the metadata that a server saw earlier, for
+/// example because the store was wiped or restored from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("metadata store rejected as {}: {detail}; {}", kind.name(), kind.remedy())]
 pub struct Conflict {
@@ -27,8 +28,8 @@ impl ConflictKind {
         Conflict { kind: self, detail: detail.into() }
     }
 
-    /// Whether the store and the server's metadata have no common origin. Either may then be the
-    /// misconfigured one.
+    /// Whether the metadata store is empty or belongs to another cluster than the server does. In
+    /// that case either the store or the server may be misconfigured.
     pub fn is_unrelated(self) -> bool {
         matches!(self, Self::Empty | Self::Foreign)
     }

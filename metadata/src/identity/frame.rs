@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 const VERSION: u8 = 1;
 
-/// Why a frame cannot be decoded.
+/// Why bytes that [`encode`] wrote cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     #[error("the data is truncated")]
@@ -18,13 +18,13 @@ pub enum FrameError {
     Version(u8),
 }
 
-/// Encodes one frame.
+/// Serializes `value` after a header with the format version, length and checksum.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
     let body = postcard::to_extend(value, Vec::new()).expect("writing to memory cannot fail");
     [&[VERSION][..], &(body.len() as u64).to_be_bytes(), &checksum(&body), &body].concat()
 }
 
-/// Decodes the first frame, and returns the bytes after it.
+/// Decodes one value that [`encode`] wrote, and returns it with the remaining bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), FrameError> {
     let (version, rest) = bytes.split_first().ok_or(FrameError::Truncated)?;
     if *version != VERSION {

@@ -7,13 +7,15 @@ use crate::{BrokerId, ClusterImage, Position};
 
 /// The maximum number of brokers, of directories and of topics sampled from an image.
 const SAMPLE_MAX: usize = 64;
-/// The maximum number of topic ids sampled from disk, where some may belong to deleted topics.
+/// The maximum number of topic ids that a [`Mark`] samples from a broker's partition logs. It
+/// exceeds `SAMPLE_MAX` because some logs may belong to deleted topics.
 const LOGS_MAX: usize = 1024;
 
-/// A summary of the metadata that a server has seen. The default value means that the server has
-/// seen a store, but knows nothing about it.
+/// A summary of the newest cluster metadata that a server has seen, used to detect a metadata store
+/// that was wiped, replaced or rolled back. The default value records only that the server has seen
+/// some store.
 ///
-/// Persisted and sent between servers in a [`super::frame`].
+/// It is persisted and sent between servers in the encoding of [`super::frame`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub position: Position,
@@ -27,11 +29,11 @@ pub struct Mark {
     pub(super) topics: Vec<Uuid>,
 }
 
-/// The latest controller term in the store's history, as the server saw it.
+/// Identifies the latest controller term in the metadata that a server has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SeenTerm {
     pub(super) bootstrap_id: Uuid,
-    /// The number of terms before this one.
+    /// How many controller terms the metadata store had recorded before this one.
     pub(super) number: u64,
     pub(super) nonce: Uuid,
 }
@@ -72,16 +74,16 @@ impl Mark {
         Self { directories, topics: topics.into_iter().take(LOGS_MAX).collect(), ..Self::default() }
     }
 
-    /// Whether `image` has any of this summary's topic ids or directory ids. They are random, so a
-    /// store that was bootstrapped separately has none of them.
+    /// Whether `image` has any of the topic ids or log directory ids that the server saw. These ids
+    /// are random, so the metadata of a separately created cluster has none of them.
     pub(super) fn shares_ids_with(&self, image: &ClusterImage) -> bool {
         self.topics.iter().any(|id| image.topic_names.contains_key(id))
             || directories(image).any(|id| self.directories.contains(&id))
     }
 
-    /// Whether this summary may come from another store that had no topics. Shared directory ids do
-    /// not rule that out, because a broker that moves from such a store registers the same
-    /// directories again. Only a shared broker incarnation does.
+    /// Whether the server may have seen a different metadata store than that of `image`: it saw no
+    /// topics although `image` has some, and none of the broker incarnations in `image`. Directory
+    /// ids are no evidence, because a broker registers the same ones in every store.
     pub(super) fn may_be_from_unused_store(&self, image: &ClusterImage) -> bool {
         let is_registered = |seen: &SeenBroker| {
             image.brokers.get(&seen.id).is_some_and(|it| it.incarnation == seen.incarnation)

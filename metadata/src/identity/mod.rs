@@ -1,8 +1,9 @@
-//! Decides whether a metadata store continues the history that a server has seen.
+//! Detects a metadata store that was wiped, replaced or rolled back since a server last saw it.
 //!
 //! A server summarizes its newest metadata in a [`Mark`], and [`check`] compares that with a store.
-//! With a [`Lineage`] the result is exact. Without one (`janus.version` 1) it relies on offsets and
-//! on counters that never decrease. See `docs/internals/store-identity.md`.
+//! The result is exact if the store records its controller terms in a [`Lineage`]. At
+//! `janus.version` 1 it does not, so the check relies on offsets and on counters that never
+//! decrease. See `docs/internals/store-identity.md`.
 
 mod conflict;
 pub mod frame;
@@ -19,7 +20,8 @@ pub use self::mark::{Mark, digest};
 use self::mark::{SeenTerm, highest_broker_epoch, next_producer_id};
 use crate::{ClusterImage, Lineage, Offset, Position, TermStart};
 
-/// The current state of a store.
+/// The current contents of a metadata store, which [`check`] compares with what a server saw
+/// earlier.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreState<'a> {
     pub position: Position,
@@ -27,19 +29,20 @@ pub struct StoreState<'a> {
     /// The state that the active controller loaded at the start of its term. Only that controller
     /// knows it.
     pub start: Option<TermStart>,
-    /// The image's [`digest`] at the offset that the server last saw, in the current controller
-    /// term, if known.
+    /// The hash ([`digest`]) that this store's metadata had at the offset that the server last saw.
+    /// `None` if it is unknown, or if that offset is from another controller term.
     pub digest_at_mark: Option<u64>,
 }
 
 impl<'a> StoreState<'a> {
-    /// A store of which only the newest image is known.
+    /// Describes a metadata store by its newest image only, without information about earlier ones.
     pub fn new(position: Position, image: &'a ClusterImage) -> Self {
         Self { position, image, start: None, digest_at_mark: None }
     }
 }
 
-/// Whether two images descend from the same bootstrap.
+/// Whether two metadata images come from the same cluster, judged by randomly generated ids rather
+/// than by the cluster id.
 pub fn is_same_store(one: &ClusterImage, other: &ClusterImage) -> bool {
     match (&one.lineage, &other.lineage) {
         (Some(one), Some(other)) => one.bootstrap_id == other.bootstrap_id,
@@ -47,10 +50,11 @@ pub fn is_same_store(one: &ClusterImage, other: &ClusterImage) -> bool {
     }
 }
 
-/// Succeeds if the store contains everything up to `mark`, or results from a later recovery.
+/// Checks that the metadata store has every change that a server has seen (`mark`), or was
+/// deliberately rebuilt by a metadata recovery since.
 ///
-/// The state of a deposed controller also fails, as [`ConflictKind::Older`]. Loading it again tells
-/// the two apart.
+/// [`ConflictKind::Older`] may also mean that `store` is the stale view of a deposed controller.
+/// Load the store again to rule that out.
 pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
     if mutants::active(Mutant::TrustAnyStore) {
         return Ok(());
@@ -91,23 +95,23 @@ pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
     check_counters(mark, image)
 }
 
-/// Whether the store went through a metadata recovery after `mark` was taken. A recovery shows as a
-/// jump in the generation or in the broker epochs.
+/// Whether the metadata store was lost and rebuilt after the server saw it (`mark`). Such a
+/// recovery skips ahead in the store's generation number or in the broker epochs.
 fn was_recovered_since(mark: &Mark, store: StoreState<'_>) -> bool {
     let skipped =
         store.image.last_broker_epoch.as_deref().is_some_and(|it| *it > mark.broker_epoch);
     match store.position.epoch.generation.saturating_sub(mark.position.epoch.generation) {
         0 => false,
         1 => skipped,
-        // Several mode switches also skip generations, but they set `left_at_ms`, and a recovery
-        // does not.
+        // The generation rose by two or more, through a recovery or several mode switches. Tell
+        // them apart by `left_at_ms`, which only a mode switch sets.
         _ => skipped || store.image.mode.as_ref().is_none_or(|it| it.left_at_ms == 0),
     }
 }
 
 fn check_unrelated(mark: &Mark, image: &ClusterImage) -> Result<(), Conflict> {
-    // A new server may have joined an empty store by mistake. It has no data to lose, so it may
-    // join the correct store.
+    // Accept this unrelated store if the server has seen no topics: it has no data to lose, and may
+    // have first joined an empty store by mistake.
     let saw_no_brokers = mark.brokers.is_empty() && !image.brokers.is_empty();
     if mark.topics.is_empty() && (saw_no_brokers || !image.topics.is_empty()) {
         return Ok(());
@@ -153,13 +157,13 @@ fn check_lineage(
     check_term_end(mark, terms.next().copied().or(uncommitted))
 }
 
-/// Checks that `next`, the controller term after the one in `mark`, started with all the metadata
-/// that the server had seen.
+/// Checks that no metadata was lost at a controller failover: `next`, the first term after the one
+/// that the server saw (`mark`), must have started with everything that the server saw.
 fn check_term_end(mark: &Mark, next: Option<TermStart>) -> Result<(), Conflict> {
     match next.filter(|it| it.epoch.generation == mark.position.epoch.generation) {
         Some(next) => check_reached(mark, next.offset, next.fingerprint),
-        // No later term in the same generation. Offsets of different generations are not
-        // comparable.
+        // There is nothing to check: either no term followed, or it began after a mode switch or
+        // recovery, across which offsets are not comparable.
         None => Ok(()),
     }
 }

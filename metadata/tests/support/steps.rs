@@ -76,7 +76,8 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Turns steps into commands, using the current image for epochs and partitions.
+/// Turns randomly generated test steps into controller commands, taking epochs and partitions from
+/// the current metadata image.
 #[derive(Default)]
 pub(crate) struct Script {
     last_id: u128,
@@ -88,8 +89,8 @@ impl Script {
         Uuid::from_u128(self.last_id)
     }
 
-    /// Returns `None` if the step has no partition, topic or leader to apply to yet, or needs a
-    /// higher feature level.
+    /// Builds the controller command for a random test step. Returns `None` if the step has no
+    /// partition, topic or leader to apply to yet, or needs a higher feature level.
     pub(crate) fn command(&mut self, image: &ClusterImage, step: &Step) -> Option<Command> {
         Some(match *step {
             Step::Register { id, clean, again } => {

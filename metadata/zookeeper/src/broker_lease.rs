@@ -20,7 +20,8 @@ use crate::znodes::{BROKER_IDS, coordination};
 
 /// Backoff before a new session is requested.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// If a release takes longer, the znode remains until the session expires.
+/// The timeout for deleting the broker's znode. After it, the znode remains until the session
+/// expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The contents of a broker's znode, and the ensemble that stores it.

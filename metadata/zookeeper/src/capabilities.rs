@@ -39,7 +39,8 @@ pub(crate) async fn check_transaction_size(
 ) -> Result<(), SessionError> {
     let data = vec![0; CHANGES_BYTES_MAX.saturating_sub(2 * ensemble.chroot.len())];
     for _ in 0..SIZE_ATTEMPTS {
-        // These reads also show that small requests succeed, so a disconnect below points to size.
+        // Repeat these small reads in each attempt. If they succeed, a disconnect during the large
+        // transaction below is probably caused by its size.
         let parents = retried(|| existing_parents(root, ensemble)).await?;
         match dry_run(root, Access::of(&config.security), &parents[..1], &data).await {
             Ok(None) => return Ok(()),

@@ -26,7 +26,8 @@ use crate::znodes::{CONTROLLER_EPOCH, JANUS, OFFSET};
 const REQUESTS_IN_FLIGHT: usize = 256;
 /// Maximum number of times that a transaction is sent when its responses are lost.
 const ATTEMPTS_MAX: usize = 5;
-/// Maximum number of repairs per transaction when the tree differs from the cached image.
+/// How many times a transaction is adjusted and resent because another ZooKeeper client has created
+/// or deleted znodes.
 const REPAIRS_MAX: usize = 3;
 
 /// The metadata offset of the controller's last commit, and the znode version of `/janus/offset`.
@@ -34,7 +35,7 @@ const REPAIRS_MAX: usize = 3;
 pub(crate) struct Cursor {
     pub(crate) offset: Offset,
     pub(crate) version: i32,
-    /// The format version of the tree.
+    /// The version of Janus's znode format, as stored in `/janus/offset`.
     pub(crate) format: u32,
     /// The hash of the metadata after the last commit; see [`OffsetJson::digest`].
     pub(crate) digest: Option<u64>,
@@ -86,7 +87,8 @@ enum Attempt {
     Lost,
     /// `/controller_epoch` has changed since this term began.
     Deposed,
-    /// `/janus/offset` has an unexpected version.
+    /// The version check on `/janus/offset` failed: an earlier attempt or another client wrote that
+    /// znode.
     OffsetChanged,
     /// `/janus/offset` does not exist. The transaction was not applied.
     OffsetMissing,
@@ -94,7 +96,8 @@ enum Attempt {
     TreeMismatch,
 }
 
-/// Writes the changes and increments the offset. `token` must be unique to this transaction.
+/// Writes the znode changes and increments the metadata offset, in one transaction. `token` must be
+/// unique, because it identifies the transaction if the response is lost.
 pub(crate) async fn write(
     term: &Term,
     cursor: Cursor,
@@ -105,8 +108,8 @@ pub(crate) async fn write(
     write_at(term, cursor, cursor.offset + 1, token, changes).await
 }
 
-/// Ensures that no transaction sent earlier in this term can still be applied. Also returns the
-/// token of the last applied transaction.
+/// Fences this controller's in-flight transactions by rewriting `/janus/offset`, so that their
+/// version checks fail. Also returns the unique id of the last transaction that was applied.
 pub(crate) async fn settle(term: &Term) -> Result<(Cursor, Uuid), WriteError> {
     let (_, OffsetJson { offset, commit: last, version: format, digest }, version) =
         read_fences(&term.client).await?;
@@ -233,8 +236,8 @@ async fn create_offset(term: &Term, Cursor { offset, format, .. }: Cursor) -> Re
     Ok(())
 }
 
-/// Determines the outcome of a transaction that failed the epoch check. If an earlier attempt was
-/// applied, its token stays in `/janus/offset` until the next leader commits.
+/// Determines whether a transaction that failed the `/controller_epoch` check was applied by an
+/// earlier attempt. If so, `/janus/offset` holds its unique `token` until the next leader commits.
 async fn deposed(
     term: &Term,
     cursor: Cursor,

@@ -92,8 +92,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// If this error means that the ensemble was wiped or replaced, returns the reason that a
-    /// running controller reports for not serving its metadata.
+    /// Converts an error that means the ensemble was wiped or replaced into the [`Conflict`] that a
+    /// running controller reports. Returns `None` for other errors.
     pub(crate) fn conflict(&self) -> Option<Conflict> {
         match self {
             Self::Lost { .. } => Some(ConflictKind::Empty.because("its znodes are gone")),

@@ -1,4 +1,4 @@
-//! Keeps SCRAM credentials out of world-readable znodes, and removes them from a tree after the
+//! Keeps SCRAM credentials out of world-readable znodes, and removes them from ZooKeeper after the
 //! cluster has switched to raft.
 
 use metadata::{Store, Uuid};
@@ -17,9 +17,9 @@ use crate::{inspection, load};
 )]
 pub struct UnprotectedCredentials;
 
-/// Removes the credentials from a tree if the cluster has switched from it to a raft quorum of
-/// `config.generation`. Returns the number of users whose credentials were removed. Fails if
-/// another controller writes to the tree concurrently, and can then be retried.
+/// Removes the SCRAM credentials from ZooKeeper if the cluster has switched to the raft quorum of
+/// `config.generation`. Returns the number of affected users. Fails if another controller writes to
+/// the znodes concurrently, and can then be retried.
 pub async fn remove_credentials(config: &ZooKeeperConfig) -> Result<usize, OpenError> {
     let failed =
         |reason: String| OpenError::Unreachable { connect: config.connect.clone(), reason };

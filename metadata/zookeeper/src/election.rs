@@ -106,8 +106,9 @@ impl Election {
                          connection; the address will be resolved again",
                         config.connect
                     );
-                    // Report a foreign ensemble only if this process has had a session before. At
-                    // startup, a session with our id may be that of the machine we replace.
+                    // Report the ensemble as another cluster's only if this process has had a
+                    // session before. At startup, the other session with our controller id may
+                    // belong to the machine that we replace.
                     state.set_conflict(tree.map(|_| ConflictKind::Foreign.because(&reason)));
                     report_open(Ok(()));
                     sleep(REPAIR_PAUSE).await;
@@ -435,9 +436,10 @@ impl Election {
     async fn left(&self, client: &Client) -> Result<Option<u32>, Error> {
         drop(self.read_mode(client).await?);
         let mode = self.state.mode().borrow().clone();
-        // While a switch back to ZooKeeper is being prepared, only the leader may block elections:
-        // a standby that shuts down must not depose it while it copies the metadata here. If the
-        // switch is cancelled, the leader closes its store too, and blocks them then.
+        // The caller blocks ZooKeeper elections if this returns a generation. During a switch back
+        // to ZooKeeper, let only the leader do so, or a standby's shutdown would depose the leader
+        // while it copies the metadata. If the switch is cancelled, the leader blocks elections
+        // when it closes its own store.
         let may_mark = |mode: &ModeRecord| mode.next.is_none() || self.state.term().is_some();
         let left = mode.filter(|mode| matches!(mode.serves, Store::Raft { .. }) && may_mark(mode));
         Ok(left.map(|mode| mode.generation))
@@ -445,7 +447,8 @@ impl Election {
 
     /// Blocks further elections in this ensemble.
     async fn mark_abandoned(&self, client: &Client, generation: u32) -> Result<(), Error> {
-        // All controllers close this store at the same time, and one of them wins the write.
+        // Retry, because all controllers close this store at the same time and race to write
+        // `/controller`.
         for _ in 0..MARK_ATTEMPTS_MAX {
             let (Some(view), _) = read_view(client).await? else { return Ok(()) };
             if view.lock.as_ref().is_some_and(|lock| lock.value.left >= Some(generation)) {

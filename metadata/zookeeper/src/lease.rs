@@ -21,7 +21,7 @@ use crate::session::is_lost;
 /// A lease renewal, obtained from a response of the ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Renewal {
-    /// When the request was sent.
+    /// When the ZooKeeper request that renewed the lease was sent.
     pub sent: Instant,
     /// The duration of the lease, measured from `sent`. It is shorter than the session timeout.
     pub lease: Duration,

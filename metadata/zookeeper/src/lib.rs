@@ -1,12 +1,14 @@
 //! Cluster metadata on a ZooKeeper ensemble: `MetadataStore` with Kafka's own znodes.
 //!
+//! The diagram shows which modules each of the controller's calls (left) passes through.
+//!
 //! ```text
 //!   controller                      this crate                                   ensemble
 //!  ------------    -------------------------------------------------------    --------------
 //!   commit  ---->  store --> znodes::plan --> commit ----------- multi ---->  the whole tree
 //!   load    <----  store <-- znodes::assembly <-- load <-------- reads -----  the whole tree
-//!   leadership <-  state <----- election <---------------------- watch -----  /controller
-//!   live       <-  state <----- election <---------------------- watch -----  /brokers/ids
+//!   leadership <-  leadership <- election <--------------------- watch -----  /controller
+//!   live       <-  leadership <- election <--------------------- watch -----  /brokers/ids
 //! ```
 //!
 //! Start with `znodes`, which is pure and defines the layout of the tree. Then read `store`,

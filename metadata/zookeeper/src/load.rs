@@ -28,8 +28,8 @@ pub(crate) struct Loaded {
     pub(crate) tree: Assembled,
 }
 
-/// Reads the tree, and retries if a commit or an election happened during the read. Neither happens
-/// while the caller is the leader.
+/// Reads all metadata znodes, and retries if a commit or a controller election happened during the
+/// read. Neither happens while the caller is the leader.
 pub(crate) async fn load(client: &Client) -> Result<Loaded, WriteError> {
     for _ in 0..TRIES_MAX {
         let before = read_fences(client).await?;

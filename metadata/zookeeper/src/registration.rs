@@ -22,10 +22,10 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A controller's two ZooKeeper sessions: one for liveness and one for bulk data.
 pub(crate) struct Session {
-    /// Owns the ephemeral znodes and the watches, and renews the lease.
+    /// The ZooKeeper session that owns the ephemeral znodes and the watches, and renews the lease.
     pub(crate) client: Client,
-    /// Reads and writes the tree. On a shared connection, lease renewals would queue behind
-    /// megabytes of data until the lease expired.
+    /// A second ZooKeeper session, for the metadata znodes. On a shared connection, lease renewals
+    /// would queue behind megabytes of data until the lease expired.
     pub(crate) bulk: Client,
     /// The zxid at which this controller registered. Earlier znodes with its id belong to an
     /// earlier session.
@@ -70,8 +70,9 @@ async fn register(
     }
     let replaced = known.is_some() && *known != found;
     check_membership(&client, config, replaced).await?;
-    // Check only in the first session with this tree. Otherwise an unsupported znode that a tool
-    // adds later would keep the controller from reconnecting after a session expiry.
+    // Check for unsupported metadata only on the first connection to these znodes. Otherwise a
+    // znode that a tool adds later could keep the controller from reconnecting after a session
+    // expiry.
     if known.is_none() || replaced {
         check_usable(&root, ensemble, config).await?;
     }
@@ -99,9 +100,9 @@ async fn register(
     Ok(Session { client, bulk, registered })
 }
 
-/// Returns when the address resolves to a tree that is more likely to be this cluster's than the
-/// one that `client` reached. This is needed because a connection outlives the stale DNS record
-/// that it was opened with.
+/// Periodically resolves `zookeeper.connect` again, and returns if it leads to an ensemble that is
+/// more likely to be this cluster's than the one `client` is connected to. A connection opened with
+/// a stale DNS record would otherwise stay on the wrong ensemble.
 pub(crate) async fn until_misdirected(
     client: &Client,
     ensemble: &Ensemble,
@@ -125,11 +126,12 @@ pub(crate) async fn until_misdirected(
     }
 }
 
-/// Evidence that a tree belongs to this controller's cluster, strongest first.
+/// Ranks how likely an ensemble's znodes are to belong to this controller's cluster. Fields are
+/// compared in order, so the strongest evidence comes first.
 #[derive(PartialEq, PartialOrd)]
 struct Affinity {
-    /// Whether the tree has a registration with this controller's directory id. A controller
-    /// registers only in a tree that it has accepted as its cluster's.
+    /// Whether the znodes include a registration with this controller's directory id. A controller
+    /// registers only in an ensemble that it has accepted as its cluster's.
     lists_controller: bool,
     has_brokers: bool,
 }
@@ -155,8 +157,9 @@ async fn tree_id(client: &Client) -> Result<Option<TreeId>, Error> {
     Ok(stat.map(|stat| TreeId(stat.czxid, stat.ctime)))
 }
 
-/// Rejects the tree of another cluster with the same cluster id, whose active controller this one
-/// would otherwise depose. `replaced` is true if the previous session saw a different tree.
+/// Rejects znodes that belong to another cluster with the same cluster id, so that this controller
+/// does not depose that cluster's active controller. `replaced` is true if the previous session saw
+/// a different znode tree.
 async fn check_membership(
     client: &Client,
     config: &ZooKeeperConfig,

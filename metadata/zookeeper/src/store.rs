@@ -36,7 +36,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const DEPOSED_GRACE: Duration = Duration::from_millis(250);
 /// A leadership transfer is cancelled if the successor has not taken over within this time.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
-/// If closing takes longer, the ephemeral znodes remain until the session expires.
+/// The timeout for closing the store. After it, the ephemeral znodes remain until the session
+/// expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Transactions are not split below this size, which is too small to cause a disconnect.
 const TRANSACTION_BYTES_MIN: usize = 16 << 10;
@@ -65,14 +66,15 @@ pub struct ZooKeeperStore {
     tasks: SyncMutex<JoinSet<()>>,
 }
 
-/// The cached state of the tree.
+/// This controller's in-memory cache of the metadata in ZooKeeper.
 #[derive(Default)]
 struct Cache {
-    /// The tree after this controller's last load or commit.
+    /// The metadata in the znodes as of this controller's last load or commit.
     tree: Option<Tree>,
     /// A write that was sent after `tree` was cached, and whose outcome is unknown.
     unsettled: Option<Unsettled>,
-    /// How many times the lease had expired at the last load.
+    /// How many times the session lease had expired when the metadata was last loaded, kept to
+    /// detect a later expiry.
     lapses: u64,
 }
 
@@ -295,9 +297,9 @@ impl ZooKeeperStore {
         Ok((tree.cursor.offset, tree.image.clone()))
     }
 
-    /// Tries to reuse the cached tree after a lease expiry, and returns whether it could. No other
-    /// controller can have written within the same term, and reading a large tree again may take
-    /// longer than the next lease.
+    /// Tries to reuse the cached metadata after the session lease expired, and returns whether it
+    /// could. No other controller can have written within the same term, and rereading all znodes
+    /// may take longer than the next lease lasts.
     async fn recall(&self, term: &Term, cache: &mut Cache) -> Result<bool, CommitError> {
         let Some(tree) = cache.tree.as_ref().filter(|tree| tree.epoch == term.epoch) else {
             return Ok(false);
@@ -330,9 +332,9 @@ impl ZooKeeperStore {
         Ok(())
     }
 
-    /// Raises the feature level of a tree that only Kafka has used, to keep its transactions, ACLs,
-    /// credentials and quotas. This happens before brokers receive any metadata, so no broker ever
-    /// runs without them.
+    /// When Janus first takes over Apache Kafka's znodes, raises `janus.version` to the level that
+    /// supports transactions, ACLs, credentials and quotas. This happens before brokers receive any
+    /// metadata, so no broker ever runs without those features.
     async fn adopt_from_kafka(&self, term: &Term, cache: &mut Cache) -> Result<(), CommitError> {
         let is_unused =
             |it: &Tree| it.image.feature_levels.is_none() && it.image.controllers.is_empty();
@@ -346,8 +348,8 @@ impl ZooKeeperStore {
         if has_topics || !inherited.is_empty() {
             let levels =
                 FeatureLevels { epoch: 1, levels: [(JANUS_VERSION.to_owned(), SECURITY)].into() };
-            // Drop the cache on failure, so that the next load retries the adoption instead of
-            // returning the metadata at its old `janus.version`.
+            // Drop the cache on failure, so that the next load retries this upgrade instead of
+            // returning Kafka's metadata at the old `janus.version`.
             let written =
                 self.write(term, &[Record::FeatureLevels(levels)], &inherited, cache).await;
             written.inspect_err(|_| cache.tree = None)?;
@@ -417,8 +419,8 @@ impl ZooKeeperStore {
         self.write(term, records, &[], cache).await
     }
 
-    /// Writes `records`. The `inherited` records (Kafka's ACLs, credentials and quotas) are already
-    /// in the znodes, and are added to the cached image with the last of `records`.
+    /// Writes `records` to ZooKeeper. `inherited` holds ACLs, credentials and quotas that Kafka
+    /// already wrote there. They are only added to the cached image, with the last transaction.
     async fn write(
         &self,
         term: &Term,

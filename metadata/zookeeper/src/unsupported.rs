@@ -29,8 +29,8 @@ const TIERED: Kind = ("tiered-storage", "topics with tiered storage");
 /// The kinds of Kafka metadata that `janus.version` 3 supports.
 pub(crate) const ACCESS: [Kind; 3] = [ACLS, CREDENTIALS, QUOTAS];
 
-/// The root of each kind's entries, and the number of slashes in an entry's path. Kafka creates the
-/// parent znodes even when there are no entries.
+/// Where to look for each kind of unsupported Kafka metadata: the root znode, and the depth of an
+/// actual entry (slashes in its path). Kafka creates the parents even when there are no entries.
 const ENTRIES: [(Kind, &str, usize); 4] = [
     (ACLS, "/kafka-acl", 3),
     (ACLS, "/kafka-acl-extended", 4),
@@ -125,7 +125,8 @@ pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Erro
             paths.extend(descendants(client, root).await?);
         }
     }
-    // Scan the topic configs only if Janus has never used this tree, since that reads every topic.
+    // Scan the topic configs only if Janus has never used these znodes, because the scan reads one
+    // znode per topic.
     if janus.is_none() {
         paths.extend(descendants(client, "/config/topics").await?);
     }

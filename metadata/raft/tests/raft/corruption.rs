@@ -74,7 +74,8 @@ fn wal(files: &mut Files) -> &mut Vec<u8> {
     files.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|it| it == "log")).unwrap().1
 }
 
-/// Removes each file, and flips, truncates and zeroes it at `places` offsets.
+/// Reopens the store after each of these faults in each of its files: deletion, and a bit flip,
+/// truncation or zeroed tail at up to `places` evenly spaced offsets.
 async fn sweep(places: usize) {
     for snapshot_after_entries in [1000, 7] {
         let (files, image) = written(2, snapshot_after_entries).await;
@@ -154,8 +155,8 @@ async fn a_torn_write_after_the_last_sync_is_dropped() {
     }
 }
 
-/// The checkpoint can be stale after a power failure, or after running a release that does not
-/// update it.
+/// The checkpoint file, which records the raft log's last sync, may lag behind the log after a
+/// power failure or after running an older release. A log that lags behind it has lost data.
 #[tokio::test]
 async fn a_stale_checkpoint_is_accepted_and_a_stale_log_is_not() {
     let (older, _) = written(1, 1000).await;

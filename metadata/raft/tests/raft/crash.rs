@@ -24,7 +24,7 @@ pub(crate) fn config(directory: &Path) -> RaftConfig {
         initial_controllers: vec![Voter { id: 1, endpoint, directory_id: None }],
         election_timeout_ms: 1000,
         heartbeat_interval_ms: 150,
-        // Small enough to cause several snapshots and purges during the run.
+        // Snapshot often, so that the test covers several snapshots and log purges.
         snapshot_after_entries: 15,
         generation: 1,
         addresses: Default::default(),

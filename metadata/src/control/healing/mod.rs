@@ -1,8 +1,8 @@
-//! Decides when the replicas of a lost broker move, and where to.
+//! Healing: decides when to move the replicas of a broker that stays down, and to which brokers.
 //!
-//! The moves are ordinary reassignments, so they outlive the controller that started them, and remove
-//! a replica only once its replacement is in sync. A [`Healer`] has no other state worth keeping: that
-//! of a new controller waits for the whole delay again.
+//! The moves are ordinary reassignments, so they survive a controller failover, and remove a
+//! replica only once its replacement is in sync. Nothing else is persisted: a new active controller
+//! waits the whole `janus.healing.delay.ms` again.
 
 mod moves;
 mod status;
@@ -20,7 +20,8 @@ use crate::{BrokerId, ClusterImage, Command, ConfigResource};
 pub const ENABLE: &str = "janus.healing.enable";
 pub const MAINTENANCE: &str = "janus.healing.maintenance";
 const DELAY: &str = "janus.healing.delay.ms";
-/// How long a plan may rely on a report of disk usage.
+/// How long the brokers' disk usage reports are used to place replicas before they are requested
+/// again.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +77,8 @@ pub struct Usage {
 /// Plans the reassignment of a lost broker's replicas (healing) during one controller epoch.
 #[derive(Debug, Default)]
 pub struct Healer {
-    /// The image and the absent brokers at the last step.
+    /// The metadata image and the brokers that were down at the previous call of `step`, kept to
+    /// detect servers that started or stopped since.
     seen: (ClusterImage, Vec<BrokerId>),
     /// When the wait before moving replicas began. It restarts whenever a server starts, stops or
     /// fails, and during maintenance.
@@ -102,8 +104,9 @@ impl Healer {
         }
     }
 
-    /// Returns the reassignments to start. They must be decided on `image`. `live` are the brokers that
-    /// send heartbeats, and `now` is a monotonic time.
+    /// Returns the commands that reassign a lost broker's replicas, if any are due. The caller must
+    /// run them against this same `image`. `live` is the set of brokers that send heartbeats, and
+    /// `now` is a monotonic time.
     pub fn step(
         &mut self,
         options: Options,
@@ -158,7 +161,8 @@ impl Healer {
         let absent: Vec<BrokerId> = image.by_broker.keys().copied().filter(is_absent).collect();
         let (before, were_absent) =
             std::mem::replace(&mut self.seen, (image.clone(), absent.clone()));
-        // Compare pointers, because a broker may have returned and vanished again between two steps.
+        // Check that no server started or stopped since the last call. Compare the broker maps by
+        // pointer, to notice even a broker that came back and failed again in between.
         let is_quiet = absent == were_absent
             && before.brokers.ptr_eq(&image.brokers)
             && before.controllers == image.controllers;

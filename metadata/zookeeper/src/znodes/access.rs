@@ -32,7 +32,8 @@ fn acl_directories() -> impl Iterator<Item = String> {
     by_type(LITERAL).chain(by_type(PREFIXED)).chain([ENCODED.to_owned()])
 }
 
-/// The znodes whose children hold ACLs, credentials or quotas, not including each [`subdirectory`].
+/// The fixed parent znodes of ACLs, credentials and quotas. Each user also has a parent znode for
+/// its quotas per client id; see [`subdirectory`].
 pub(crate) fn directories() -> Vec<String> {
     acl_directories().chain([USERS, CLIENTS, IPS].map(str::to_owned)).collect()
 }

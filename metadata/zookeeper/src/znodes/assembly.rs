@@ -22,7 +22,7 @@ pub(crate) struct Assembly {
     leftovers: Vec<Arc<str>>,
 }
 
-/// The result of reading a tree.
+/// The metadata image built from the znodes, and the problems found while reading them.
 #[derive(Debug)]
 pub(crate) struct Assembled {
     pub(crate) image: ClusterImage,
@@ -120,7 +120,7 @@ impl Assembly {
         self.image.level()
     }
 
-    /// The partition state znodes that still have to be added.
+    /// The partition state znodes that the caller still has to read, for the topics read so far.
     pub(crate) fn states(&self) -> impl Iterator<Item = Znode> {
         self.assignments.keys().cloned().map(Znode::State)
     }

@@ -76,8 +76,8 @@ pub(crate) fn parse_candidate(path: &str, data: &[u8]) -> Result<String, ReadErr
 /// The contents of `/janus/offset`: the metadata offset and token of the controller's last commit.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OffsetJson {
-    /// The finalized `janus.version`, which keeps an older standby that is still running from
-    /// committing.
+    /// The format version, which is the finalized `janus.version`. A standby of an older release
+    /// rejects it when elected, and so cannot commit.
     pub(crate) version: u32,
     pub(crate) offset: Offset,
     /// A unique token, by which a controller recognizes its own commit after a lost response.
@@ -152,7 +152,8 @@ pub(crate) struct Lock {
     pub(crate) endpoint: Option<String>,
     /// The controller that is asked to take over.
     pub(crate) successor: Option<ControllerId>,
-    /// If set, there is no leader: the cluster has switched to a store of this generation.
+    /// Set once the cluster has switched to raft, to the raft quorum's generation. The znode then
+    /// only blocks elections, and names no leader.
     pub(crate) left: Option<u32>,
 }
 

@@ -28,8 +28,8 @@ pub(crate) const CLUSTER_ID: &str = "/cluster/id";
 pub(crate) const BROKER_IDS: &str = "/brokers/ids";
 pub(crate) const PRODUCER_IDS: &str = "/latest_producer_id_block";
 pub(crate) const FEATURE: &str = "/feature";
-/// Holds the finalized `janus.version` as its format version, which keeps older controllers from
-/// starting.
+/// The root of Janus's own znodes. It stores the finalized `janus.version`, so that a controller
+/// which does not support that version fails to start.
 pub(crate) const JANUS: &str = "/janus";
 /// The znode with the metadata offset of the controller's last commit. Every commit updates it.
 pub(crate) const OFFSET: &str = "/janus/offset";
@@ -96,7 +96,8 @@ pub(crate) enum Znode {
     /// Broker epochs up to this one must not be reused. Missing until a broker is unregistered or
     /// the metadata is recovered.
     LastBrokerEpoch,
-    /// How far a mode switch has copied its source into this tree. Missing if none has.
+    /// How far a switch from raft has copied the metadata into ZooKeeper. Missing if there was no
+    /// such switch.
     Copied,
     /// The finalized feature levels. Missing at `janus.version` 1.
     FeatureLevels,

@@ -58,7 +58,7 @@ impl Change {
     }
 }
 
-/// One transaction, and the image that the tree holds after it.
+/// One ZooKeeper transaction, and the metadata image that the znodes hold after it.
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(crate) changes: Vec<Change>,
@@ -77,7 +77,7 @@ pub struct TooLarge {
 /// The size limit of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits<'a> {
-    /// Prefixes every path, so it counts toward the size.
+    /// The ZooKeeper chroot. It prefixes every path, so it counts toward a transaction's size.
     pub(crate) chroot: &'a str,
     /// Maximum size of the changes of one transaction.
     pub(crate) bytes_max: usize,
@@ -165,7 +165,7 @@ pub(crate) fn chunks(changes: Vec<Change>, limits: Limits<'_>) -> Vec<Vec<Change
 
 /// Returns the largest znode of the image if it does not fit into a transaction.
 pub(crate) fn find_oversized(image: &ClusterImage, limits: Limits<'_>) -> Option<TooLarge> {
-    // A transaction may hold some partition states in addition to the largest znode.
+    // Reserve space for partition state znodes that may share the largest znode's transaction.
     const SPARE_BYTES: usize = 4 << 10;
     let capacity = limits.bytes_max.saturating_sub(SPARE_BYTES);
     let changes = changes(&ClusterImage::default(), image, 0);
@@ -192,7 +192,7 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
     changes
 }
 
-/// The format version of the tree after `changes`, given its version `before` them.
+/// The format version in the znode `/janus` after `changes`, given its version `before` them.
 pub(crate) fn format_after(before: u32, changes: &[Change]) -> u32 {
     let set = changes.iter().find_map(|change| match change {
         Change::Set { path, data } if path == JANUS => coordination::check_format(path, data).ok(),
@@ -294,7 +294,7 @@ fn configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     }
 }
 
-/// Whether the tree of an image has a config znode for the resource.
+/// Whether `resource` has a config znode when ZooKeeper holds `image`. Every topic has one.
 fn has_config(image: &ClusterImage, resource: &ConfigResource) -> bool {
     let is_topic = match resource {
         ConfigResource::Topic(name) => image.topics.contains_key(name),

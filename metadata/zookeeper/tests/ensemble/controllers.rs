@@ -40,8 +40,8 @@ pub(crate) fn config(connect: &str, id: i32) -> ZooKeeperConfig {
     init_tracing();
     ZooKeeperConfig {
         connect: connect.into(),
-        // The longest that ZooKeeper allows with a tick of 500 ms, so that a slow machine does not
-        // depose a leader.
+        // Use the longest session timeout that ZooKeeper allows with a tick of 500 ms, so that a
+        // slow machine does not depose a leader.
         session_timeout_ms: 10_000,
         controller_id: id,
         endpoint: String::new(),

@@ -134,7 +134,7 @@ struct State {
     responses_paused: bool,
     /// Bandwidth limit for responses, or 0 for no limit.
     response_bytes_per_ms: u64,
-    /// Incrementing this closes all existing connections.
+    /// A counter that the test increments to make the proxy close all existing connections.
     generation: u32,
     /// The number of connections accepted so far.
     connections: u32,
