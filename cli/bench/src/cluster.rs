@@ -16,8 +16,8 @@ pub struct Server {
 
 /// A three-broker cluster that can be created, paused and destroyed.
 ///
-/// A paused cluster keeps its memory and JIT-compiled code but uses no CPU, so two clusters can alternate and stay
-/// warm.
+/// A paused cluster keeps its memory and JIT-compiled code but uses no CPU, so two clusters can
+/// alternate and stay warm.
 #[async_trait]
 pub trait Cluster: Send {
     /// The display name, with the version or mode.
@@ -37,8 +37,8 @@ pub trait Cluster: Send {
     /// Starts every process without waiting for readiness.
     async fn launch(&mut self) -> Result<()>;
 
-    /// Starts a new cluster with one controller, tuned for servers that share `cores` cores. Returns
-    /// the settings that this adds.
+    /// Starts a new cluster with one controller, tuned for servers that share `cores` cores.
+    /// Returns the settings that this adds.
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>>;
 
     /// The cluster's bootstrap servers. Available after it has been launched.
@@ -53,17 +53,19 @@ pub trait Cluster: Send {
     /// Sends SIGCONT to all servers. They may need a while to re-establish their sessions.
     async fn resume(&mut self) -> Result<()>;
 
-    /// Kills every process, including paused ones, and deletes the data. Succeeds if nothing is running.
+    /// Kills every process, including paused ones, and deletes the data. Succeeds if nothing is
+    /// running.
     async fn stop(&mut self) -> Result<()>;
 }
 
 /// A cluster that a scenario can start with its own settings or faults.
 #[async_trait]
 pub trait Adjustable: Cluster {
-    /// Starts a new cluster with further settings, and waits until it serves.
+    /// Starts a new cluster with these extra server settings, and waits until it serves requests.
     async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()>;
 
-    /// Starts a new cluster whose brokers take `delay_ms` longer for each sync, and waits until it serves.
+    /// Starts a new cluster whose brokers take `delay_ms` longer for each sync, and waits until it
+    /// serves.
     async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()>;
 
     /// Sends SIGSTOP to the broker that comes last in the bootstrap list.

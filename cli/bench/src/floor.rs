@@ -1,7 +1,8 @@
 //! The least CPU time that brokers need for a load: their socket and file calls, and nothing else.
 //!
-//! A leader thread receives batches, appends each to one of the partitions' files, and sends it to two followers
-//! and a consumer. The followers append it too. The producer's and the consumer's time is not counted.
+//! A leader thread receives batches, appends each to one of the partitions' files, and sends it to
+//! two followers and a consumer. The followers append it too. The producer's and the consumer's
+//! time is not counted.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -1,4 +1,5 @@
-//! Whether ten times the connections, groups or segments cost at most ten times the CPU time and memory.
+//! Whether ten times the connections, groups or segments cost at most ten times the CPU time and
+//! memory.
 
 use std::ops::Range;
 
@@ -46,7 +47,8 @@ pub(crate) async fn measure(
     Ok(Measured::new(&many, values))
 }
 
-/// The CPU time and additional megabytes that `count` connections, groups or segments cost in a new cluster.
+/// The CPU time and additional megabytes that `count` connections, groups or segments cost in a new
+/// cluster.
 async fn cost(
     janus: &mut dyn Adjustable,
     dimension: Dimension,

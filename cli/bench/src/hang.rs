@@ -1,7 +1,7 @@
 //! Measures the longest time without a produce acknowledgement after a broker gets SIGSTOP.
 //!
-//! The writers send plain requests with a short timeout. librdkafka checks its timeouts only once a second, which
-//! would hide the cluster's part of the gap.
+//! The writers send plain requests with a short timeout. librdkafka checks its timeouts only once a
+//! second, which would hide the cluster's part of the gap.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,8 @@ use crate::probe::{self, Topic};
 use crate::scenario::Metric;
 use crate::workload::Measured;
 
-/// The timeouts that the manual recommends to keep a write outage below one second.
+/// The broker timeouts from `docs/operations/tuning.md`, which keep the write outage after a broker
+/// hangs below one second.
 pub(crate) const SETTINGS: [(&str, &str); 2] =
     [("broker.session.timeout.ms", "800"), ("broker.heartbeat.interval.ms", "50")];
 

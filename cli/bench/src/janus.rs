@@ -22,7 +22,8 @@ pub const KAFKAS_DEFAULTS: [(&str, &str); 6] = [
     ("min.insync.replicas", "1"),
 ];
 
-/// A cluster of Janus: three brokers and three controllers, in ZooKeeper mode with three ZooKeepers.
+/// A cluster of Janus: three brokers and three controllers, in ZooKeeper mode with three
+/// ZooKeepers.
 #[derive(Debug)]
 pub struct Janus {
     mode: Mode,

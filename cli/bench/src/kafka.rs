@@ -58,7 +58,8 @@ impl Cluster for Kafka {
 
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>> {
         let threads = cores.div_ceil(brokers as usize) as i64;
-        // More threads than cores only add context switches. A socket buffer size of -1 enables TCP autotuning.
+        // More threads than cores only add context switches. A socket buffer size of -1 enables TCP
+        // autotuning.
         let tuned = [
             ("num.network.threads", threads),
             ("num.io.threads", threads),

@@ -7,9 +7,9 @@
 //!     └──> report: figures of both, ratio, spread, targets, calibration ──> Markdown, JSON
 //! ```
 //!
-//! Read `cluster` (the system under test), `scenario` (the metrics), `load` (the workload; its guard invalidates a run
-//! that lost, duplicated or reordered a record), `measure`, `schedule` and `report`. `scale` is independent: it
-//! measures only Janus, with very many partitions.
+//! Read `cluster` (the system under test), `scenario` (the metrics), `load` (the workload; its
+//! guard invalidates a run that lost, duplicated or reordered a record), `measure`, `schedule` and
+//! `report`. `scale` is independent: it measures only Janus, with very many partitions.
 
 mod cluster;
 mod janus;

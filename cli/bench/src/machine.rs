@@ -111,7 +111,8 @@ impl Reading {
     }
 }
 
-/// The proportional set size (PSS) in MB (10^6 bytes): of brokers and controllers, and of ZooKeeper.
+/// The proportional set size (PSS) in MB (10^6 bytes): of brokers and controllers, and of
+/// ZooKeeper.
 pub(crate) fn memory_mb(servers: &[Server]) -> Result<(f64, f64)> {
     let (mut ours, mut zookeeper) = (0.0, 0.0);
     for server in servers {

@@ -1,6 +1,7 @@
 //! Renders a report as Markdown, for `docs/benchmarks/` and the terminal.
 //!
-//! The alternate format, `{:#}`, is for the file of `--out`. It omits the performance targets and whether they were met.
+//! The alternate format, `{:#}`, is for the file of `--out`. It omits the performance targets and
+//! whether they were met.
 
 use std::fmt::{self, Write};
 

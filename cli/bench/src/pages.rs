@@ -1,7 +1,8 @@
 //! Pre-faulted memory that the benchmark frees during a load, for the brokers' page cache to reuse.
 //!
-//! With free page reporting, a hypervisor reclaims a guest's free pages within seconds. A log append to such a page causes
-//! a page fault on the host, which costs several times as much as the write itself and would dominate the results.
+//! With free page reporting, a hypervisor reclaims a guest's free pages within seconds. A log
+//! append to such a page causes a page fault on the host, which costs several times as much as the
+//! write itself and would dominate the results.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,7 +12,8 @@ pub(crate) const BYTES_PER_SENT_BYTE: u64 = 4;
 const BYTES_MAX: u64 = 4 << 30;
 const STEP_BYTES: u64 = 8 << 20;
 
-/// The cached pages of a sparse file. They take no disk space, and the kernel can evict them when memory is short.
+/// The cached pages of a sparse file. They take no disk space, and the kernel can evict them when
+/// memory is short.
 #[derive(Debug)]
 pub(crate) struct SparePages {
     file: File,
@@ -30,7 +32,8 @@ impl SparePages {
         Ok(Self { file, total_bytes, held_bytes: total_bytes })
     }
 
-    /// Frees the pages for the first `sent_bytes` of the load.
+    /// Frees as much pre-faulted memory as the brokers need to cache `sent_bytes`, the total
+    /// produced so far.
     pub(crate) fn release(&mut self, sent_bytes: u64) -> io::Result<()> {
         let needed = sent_bytes.saturating_mul(BYTES_PER_SENT_BYTE).div_ceil(STEP_BYTES);
         let held_bytes = self.total_bytes.saturating_sub(needed.saturating_mul(STEP_BYTES));

@@ -127,7 +127,8 @@ impl Topic {
         let deleted = admin.delete_topics(&[&self.name], &options).await;
         for result in deleted.context("cannot delete a topic")? {
             match result {
-                // An unknown topic means that librdkafka retried after its first attempt had succeeded.
+                // Treat an unknown topic as deleted: librdkafka may have retried a deletion that
+                // had succeeded.
                 Ok(_) | Err((_, RDKafkaErrorCode::UnknownTopicOrPartition)) => {}
                 Err((name, error)) => bail!("cannot delete the topic {name}: {error}"),
             }
@@ -149,7 +150,8 @@ async fn blocking<T: Send + 'static>(
 
 fn admin(bootstrap: &Bootstrap) -> Result<Admin> {
     let mut config = client::config(bootstrap, &client::Settings::new());
-    // Brokers do not respond right after a start. Keep the client's backoff from inflating the startup time.
+    // Brokers do not respond right after a start. Keep the client's backoff from inflating the
+    // startup time.
     config.set("reconnect.backoff.ms", "5").set("reconnect.backoff.max.ms", "20");
     config.set("topic.metadata.refresh.fast.interval.ms", "10");
     config.create().context("cannot create a Kafka client")
@@ -161,7 +163,8 @@ async fn create_topic(admin: &Admin, name: &str, partitions: i32, timeout: Durat
     let options = AdminOptions::new().request_timeout(Some(timeout));
     for result in admin.create_topics(&[new], &options).await? {
         match result {
-            // An earlier attempt may have succeeded although it timed out.
+            // Treat an existing topic as success: an earlier attempt may have created it despite
+            // timing out.
             Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
             Err((name, error)) => bail!("cannot create the topic {name}: {error}"),
         }
@@ -218,7 +221,8 @@ pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
         if begin.elapsed() > SERVING_TIMEOUT {
             return Err(error).context("cannot create a topic after startup");
         }
-        // Fails with the tail of its log if a server has exited.
+        // Stop retrying if a server has exited: `servers` then fails with the tail of that server's
+        // log.
         cluster.servers()?;
         tokio::time::sleep(RETRY_PAUSE).await;
     }
@@ -244,8 +248,8 @@ fn producer_with_a_record(
     Ok(producer)
 }
 
-/// Tries to create a topic on a starting cluster. librdkafka backs off after a refused connection, so each attempt uses
-/// a new client, and only once all ports are open.
+/// Tries to create a topic on a starting cluster. librdkafka backs off after a refused connection,
+/// so each attempt uses a new client, and only once all ports are open.
 async fn try_create_topic(bootstrap: &Bootstrap, name: &str) -> Result<()> {
     for endpoint in bootstrap.split(',') {
         TcpStream::connect(endpoint).await?;
@@ -264,10 +268,11 @@ async fn try_create_topic(bootstrap: &Bootstrap, name: &str) -> Result<()> {
     create_topic(&admin, name, 1, FIRST_ANSWER_TIMEOUT).await
 }
 
-/// Creates a topic with many partitions, and measures the usage until each has acknowledged a record.
+/// Creates a topic with many partitions, and measures the usage until each has acknowledged a
+/// record.
 ///
-/// The clients are warmed up first: librdkafka acquires its producer ID on a 500 ms timer, and that delay must not be
-/// attributed to the cluster.
+/// The clients are warmed up first: librdkafka acquires its producer ID on a 500 ms timer, and that
+/// delay must not be attributed to the cluster.
 pub(crate) async fn partitions(
     bootstrap: &Bootstrap,
     servers: Vec<Server>,
@@ -301,9 +306,9 @@ pub(crate) async fn partitions(
     left.map(|()| usage)
 }
 
-/// Waits until a cluster is stable: all partitions of a topic that spans all brokers have full ISRs in several
-/// consecutive checks. This takes a while after a pause, because servers detect the missed heartbeats at different
-/// times.
+/// Waits until a cluster is stable: all partitions of a topic that spans all brokers have full ISRs
+/// in several consecutive checks. This takes a while after a pause, because servers detect the
+/// missed heartbeats at different times.
 pub(crate) async fn wait_until_serving(bootstrap: &Bootstrap) -> Result<()> {
     let begin = Instant::now();
     let admin = Arc::new(admin(bootstrap)?);

@@ -7,14 +7,14 @@ use crate::calibration::Calibration;
 use crate::machine::Machine;
 use crate::scenario::{Better, Marks, Metric, Scenario};
 
-/// The results of one run.
+/// The results of a benchmark run: every scenario's metrics for Janus and the comparison cluster.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// Whether the medians meet their targets.
+    /// Whether Janus met all performance targets, judged by each metric's median over the rounds.
     pub verdict: Verdict,
-    /// The cluster that is measured.
+    /// The display name of the Janus cluster under test.
     pub janus: String,
-    /// The cluster that it is compared with.
+    /// The display name of the cluster that Janus is compared with, such as Apache Kafka.
     pub peer: Option<String>,
     /// When the run began, RFC 3339.
     pub date: String,
@@ -39,7 +39,7 @@ pub struct Report {
     pub remarks: Vec<String>,
 }
 
-/// Whether the median ratios meet their targets.
+/// Whether Janus met the benchmark's performance targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
@@ -47,7 +47,7 @@ pub enum Verdict {
     Pass,
     /// A target was missed, or a measurement failed.
     Fail,
-    /// No targets applied.
+    /// The run had no performance targets, so it neither passed nor failed.
     None,
 }
 
@@ -60,19 +60,20 @@ pub struct Row {
     pub metric: &'static str,
     /// The metric's unit.
     pub unit: &'static str,
-    /// Which direction is better.
+    /// Whether lower or higher values of this metric are better.
     pub better: Better,
     /// Janus's value in each round; `None` where the measurement failed.
     pub janus: Vec<Option<f64>>,
     /// The comparison cluster's value in each round.
     pub peer: Vec<Option<f64>>,
-    /// The median over the rounds of how many times better Janus is.
+    /// The factor by which Janus beat the comparison cluster, as the median over all rounds.
     pub ratio: Option<f64>,
-    /// The minimum and maximum ratio.
+    /// The lowest and highest factor by which Janus beat the comparison cluster in a single round.
     pub spread: Option<(f64, f64)>,
-    /// The target: the minimum ratio that passes.
+    /// The factor by which Janus must beat the comparison cluster for this metric to pass.
     pub mark: Option<f64>,
-    /// An absolute target for Janus's value, for a metric that has no target ratio.
+    /// The worst value with which Janus passes, if the metric's target is absolute rather than
+    /// relative to the comparison cluster.
     pub limit: Option<f64>,
     /// Whether the metric meets its target, if it has one.
     pub pass: Option<bool>,
@@ -83,21 +84,22 @@ pub struct Row {
 pub struct Failure {
     /// The cluster's name.
     pub cluster: String,
-    /// The scenario's name, or `resume` if the cluster missed a whole round.
+    /// The name of the failed scenario, or `resume` if the paused cluster could not be resumed and
+    /// missed the whole round.
     pub scenario: String,
-    /// The round, starting at 1.
+    /// The measurement round that failed, counted from 1.
     pub turn: u32,
     pub reason: String,
 }
 
-/// Which cluster a figure belongs to.
+/// Whether a measured value is from Janus or from the comparison cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Janus,
     Peer,
 }
 
-/// Collects the rows during a run.
+/// Collects measured values into report rows, one per scenario and metric.
 #[derive(Debug)]
 pub(crate) struct Rows {
     rows: Vec<Row>,
@@ -110,7 +112,7 @@ impl Rows {
         Self { rows: Vec::new(), turns: turns as usize, marks }
     }
 
-    /// Records a value for one round. `turn` starts at 0.
+    /// Records one cluster's value of a metric in round `turn`, counted from 0.
     pub(crate) fn put(
         &mut self,
         scenario: Scenario,
@@ -146,7 +148,8 @@ impl Rows {
         values[turn as usize] = Some(value);
     }
 
-    /// The rows with their ratios and pass results, in the order of [`Scenario::ALL`].
+    /// Compares the two clusters in each row and checks the row's performance target. Returns the
+    /// rows in the order of [`Scenario::ALL`].
     pub(crate) fn judged(mut self) -> Vec<Row> {
         for row in &mut self.rows {
             let pairs = row.janus.iter().zip(&row.peer);

@@ -15,7 +15,8 @@ use crate::cluster::{Server, temporary_folder};
 use crate::machine::{Machine, Meter, memory_mb};
 
 const TOPICS: i32 = 100;
-/// One less than the broker count, so that a broker failure moves the leadership of only some partitions.
+/// One less than the broker count, so that a broker failure moves the leadership of only some
+/// partitions.
 const REPLICATION_FACTOR: i16 = 2;
 /// The broker that is killed.
 const KILLED: ServerId = ServerId { role: Role::Broker, id: 2 };
@@ -23,11 +24,11 @@ const KILLED: ServerId = ServerId { role: Role::Broker, id: 2 };
 const KILLS: usize = 3;
 /// The idle time before the CPU measurement, and the length of that measurement.
 const REST: Duration = Duration::from_secs(15);
-/// The timeout of each step.
+/// The timeout for each cluster change that the benchmark waits for, such as a failover.
 const LIMIT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What was measured at one number of partitions.
+/// The resource usage and failover times of a cluster with a given number of partitions.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Scale {
     mode: Mode,
@@ -44,13 +45,14 @@ pub(crate) struct Scale {
     zookeeper_idle_cpu_percent: Option<f64>,
     /// The time from killing the active controller until a topic is created.
     controller_failover_s: f64,
-    /// The time from killing a broker until the others report a live leader for every partition. The median of
-    /// [`KILLS`] runs.
+    /// The time from killing a broker until the others report a live leader for every partition.
+    /// The median of [`KILLS`] runs.
     new_leaders_s: f64,
     /// The time from restarting the killed broker until every ISR is full. The median of [`KILLS`]
     /// runs.
     full_isrs_s: f64,
-    /// How long metadata changes were frozen during the switch to the other mode, and during the switch back.
+    /// How long metadata changes were frozen during the switch to the other mode, and during the
+    /// switch back.
     freezes_ms: [i64; 2],
 }
 
@@ -62,7 +64,8 @@ pub struct ScaleReport {
 }
 
 impl ScaleReport {
-    /// Measures every mode with every number of partitions, one after the other, unless it is `interrupted`.
+    /// Measures every mode with every number of partitions, one after the other, unless it is
+    /// `interrupted`.
     pub async fn measure(
         modes: &[Mode],
         partitions: &[i32],
@@ -199,10 +202,12 @@ fn servers(cluster: &LocalCluster) -> Result<Vec<Server>> {
     Ok(running.collect())
 }
 
-/// Polls every live broker until all partitions satisfy `wanted`. Returns the seconds elapsed since `since`.
+/// Polls every live broker until all partitions satisfy `wanted`. Returns the seconds elapsed since
+/// `since`.
 ///
-/// Polling the metadata of all partitions would cost the brokers more than the change being measured. Changes reach
-/// brokers in topic order, so only the last topic is polled. A final check of all topics is not timed.
+/// Polling the metadata of all partitions would cost the brokers more than the change being
+/// measured. Changes reach brokers in topic order, so only the last topic is polled. A final check
+/// of all topics is not timed.
 async fn until(
     cluster: &LocalCluster,
     since: Instant,
@@ -238,8 +243,8 @@ async fn until(
     }
 }
 
-/// Fetches the metadata of `topics` from one broker. Returns the last topic with a partition that fails `wanted`, if
-/// any, or the last of all topics if the broker does not respond.
+/// Asks one broker for metadata, and returns the last of `topics` whose partitions do not all
+/// satisfy `wanted`. If the request fails, returns the last of `topics`.
 async fn wrong_topic(
     endpoint: &str,
     topics: &[String],

@@ -15,27 +15,27 @@ pub enum Compression {
     Zstd,
 }
 
-/// The quantity that a growth scenario scales by ten.
+/// The quantity that [`Scenario::Growth`] increases tenfold to see how CPU time and memory scale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dimension {
-    /// Client connections to one broker.
+    /// Scales the number of client connections to one broker.
     Connections,
-    /// Consumer groups, each with a member and an offset.
+    /// Scales the number of consumer groups, each with one member and one committed offset.
     Groups,
-    /// Segments of one partition.
+    /// Scales the number of log segments in one partition.
     Segments,
 }
 
 /// A workload of pre-encoded requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replay {
-    /// Reads from the page cache.
+    /// Measures the throughput of fetching a backlog from the page cache.
     CatchUp,
-    /// Records of 100 bytes in batches of 1,000.
+    /// Produces 100-byte records in batches of 1,000.
     SmallRecords,
-    /// Records of 1 KiB in batches of 128.
+    /// Produces 1 KiB records in batches of 128.
     Throughput,
-    /// One record in every request.
+    /// Measures the Produce request rate with one record per request.
     Requests,
     /// One record per request on three brokers, comparing replication factors 1 and 3.
     Replication,
@@ -65,15 +65,15 @@ impl Replay {
 pub enum Scenario {
     /// The time from startup to the first acknowledged record, then idle resource usage.
     ColdStart,
-    /// Idle resource usage after earlier loads.
+    /// Measures the memory and CPU usage of an idle cluster that has already served traffic.
     Idle,
-    /// Records of 1 KiB at the maximum rate.
+    /// Measures the maximum throughput of 1 KiB records.
     Throughput(Compression),
-    /// Records of 100 bytes at the maximum rate.
+    /// Measures the maximum rate of 100-byte records.
     SmallRecords,
-    /// One record in every request.
+    /// Measures the Produce request rate with one record per request.
     Requests,
-    /// A fixed number of records per second.
+    /// Measures end-to-end latency at this many records per second.
     Latency(u32),
     /// A consumer that reads a backlog from the page cache.
     CatchUp,
@@ -81,7 +81,8 @@ pub enum Scenario {
     FlushThroughput,
     /// Slow fsyncs, with one topic that syncs before each acknowledgement and one that does not.
     FlushSlowDisk,
-    /// Records at a fixed rate, while the kernel writes back a bulk load.
+    /// Measures end-to-end latency while the kernel flushes the dirty pages of a preceding bulk
+    /// load.
     AfterBulkLoad,
     /// The write outage after a broker gets SIGSTOP.
     Hang,
@@ -89,11 +90,11 @@ pub enum Scenario {
     Growth(Dimension),
     /// The throughput of a producer that commits every 100 ms, compared with an idempotent one.
     TransactionThroughput,
-    /// One record in every transaction.
+    /// Measures transactions per second, with one record per transaction.
     TransactionRate,
-    /// A new cluster with 100,000 transactional ids.
+    /// Measures the memory that 100,000 transactional IDs take in a new cluster.
     TransactionalIds,
-    /// A topic of 1,000 partitions.
+    /// Measures the cost of creating a topic with 1,000 partitions.
     Partitions,
     /// Pre-encoded requests, which cost the client almost no CPU time. Servers get their own cores.
     Replay(Replay),
@@ -138,7 +139,8 @@ impl Scenario {
         all.filter(|it| it.to_string() == name || it.to_string().starts_with(&group)).collect()
     }
 
-    /// Whether it puts a distinct kind of load on a running cluster, and so belongs in the warm-up.
+    /// Whether the warm-up includes this scenario, because it puts a distinct kind of load on a
+    /// running cluster.
     pub(crate) fn is_work(self) -> bool {
         !matches!(self, Self::Idle | Self::AfterBulkLoad | Self::Replay(_))
             && !self.needs_new_cluster()
@@ -261,14 +263,14 @@ impl fmt::Display for Dimension {
     }
 }
 
-/// The set of targets that ratios are checked against.
+/// Which performance targets apply when the two clusters' results are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marks {
     /// Against Apache Kafka: Janus must be better by each metric's factor.
     Kafka,
     /// Raft mode against ZooKeeper mode: data plane metrics must agree within 5 %.
     Modes,
-    /// No targets.
+    /// Reports the comparison without checking it against performance targets.
     None,
 }
 
@@ -278,7 +280,7 @@ pub enum Marks {
 pub enum Better {
     /// Lower is better, as for time and memory.
     Lower,
-    /// Throughput, such as records per second.
+    /// Higher is better, as for throughput.
     Higher,
 }
 
@@ -316,12 +318,13 @@ impl Metric {
         Self { times_better: Some(times), ..self }
     }
 
-    /// Marks a metric that must be the same in both modes.
+    /// Marks a data plane metric, on which raft mode and ZooKeeper mode must perform alike.
     pub(crate) fn data_plane(self) -> Self {
         Self { data_plane: true, ..self }
     }
 
-    /// Sets an absolute target instead of a target ratio.
+    /// Requires Janus's value to be no worse than `limit`, whatever the comparison cluster
+    /// achieves.
     pub(crate) fn no_worse_than(self, limit: f64) -> Self {
         Self { limit: Some(limit), ..self }
     }
@@ -330,7 +333,7 @@ impl Metric {
         self.limit.filter(|_| marks == Marks::Kafka)
     }
 
-    /// The minimum ratio that passes.
+    /// The factor by which Janus must beat the comparison cluster for this metric to pass.
     pub(crate) fn mark(&self, marks: Marks) -> Option<f64> {
         match marks {
             Marks::Kafka => self.times_better,

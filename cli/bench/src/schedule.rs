@@ -1,18 +1,19 @@
-//! Schedules a run: warms up the clusters, alternates between them, and records the results.
+//! Schedules a benchmark run: warms up Janus (A) and the comparison cluster (B), alternates between
+//! them, and records the results. The stages run in this order:
 //!
 //! ```text
-//!  calibration
-//!  cold starts          A B  B A  A B  B A      a new cluster each time, the other one is gone
-//!  replays              A B  B A  A B  B A      warm clusters with one broker, then with three
-//!  warm-up              peer, then Janus        the other cluster is paused (SIGSTOP)
-//!  loads                A B  B A  A B  B A      all of them in each round, after a resume and a load
-//!  idle
-//!  partitions           A B  B A  A B  B A
-//!  calibration
+//!  measure the machine
+//!  cold starts           A B  B A  A B  B A   a new cluster each time, with the other stopped
+//!  pre-encoded requests  A B  B A  A B  B A   warm clusters with one broker, then with three
+//!  warm-up               B, then A            the other cluster is paused (SIGSTOP)
+//!  librdkafka loads      A B  B A  A B  B A   each time: resume, warm up briefly, run all loads
+//!  wait for the file system to settle
+//!  partition creation    A B  B A  A B  B A
+//!  measure the machine again
 //! ```
 //!
-//! A paused cluster keeps its memory and JIT-compiled code and uses no CPU. After resuming it, the harness waits until
-//! it is stable again before measuring.
+//! A paused cluster keeps its memory and JIT-compiled code and uses no CPU. After resuming it, the
+//! harness waits until it is stable again before measuring.
 
 use std::process::Command;
 use std::time::Duration;
@@ -33,9 +34,9 @@ use crate::report::{Failure, Report, Rows, Side, Verdict};
 use crate::scenario::{Compression, Marks, Replay, Scenario};
 use crate::workload::{Sizes, load_of};
 
-/// The idle time before thousands of files are created. Ext4 without a journal does not reuse an inode for six minutes
-/// after its deletion, and scans all such inodes whenever it creates a file. After the loads' topics are deleted, that
-/// would cost either cluster seconds.
+/// The idle time before thousands of files are created. Ext4 without a journal does not reuse an
+/// inode for six minutes after its deletion, and scans all such inodes whenever it creates a file.
+/// After the loads' topics are deleted, that would cost either cluster seconds.
 const REST_S: u64 = 365;
 
 /// The report warns if other processes use more than this fraction of a core.
@@ -51,9 +52,10 @@ pub struct Options {
     pub warm_up_s: u64,
     /// Janus's warm-up time, in seconds.
     pub janus_warm_up_s: u64,
-    /// A smoke test of the harness: short loads and no targets.
+    /// Whether to run only a smoke test of the benchmark, with short loads and no performance
+    /// targets.
     pub quick: bool,
-    /// The targets for the ratios.
+    /// Which performance targets apply when the two clusters' results are compared.
     pub marks: Marks,
 }
 
@@ -75,8 +77,8 @@ struct Run<'a> {
     tell: &'a (dyn Fn(&str) + Sync),
 }
 
-/// Runs the benchmark and stops both clusters. `tell` receives progress messages. A caller that drops the future must
-/// stop the clusters itself.
+/// Runs the benchmark and stops both clusters. `tell` receives progress messages. A caller that
+/// drops the future must stop the clusters itself.
 pub async fn run(
     options: &Options,
     janus: &mut dyn Cluster,
@@ -91,7 +93,8 @@ pub async fn run(
     let settings = settings(janus, peer.as_deref());
     let names = (janus.name(), peer.as_ref().map(|peer| peer.name()));
 
-    // The peer is warmed up first, so that Janus, which starts the first round, need not be paused.
+    // List Janus first. Clusters warm up in reverse order, so Janus warms up last and starts the
+    // first round without being paused.
     let janus = Subject { side: Side::Janus, cluster: janus, warm_up_s: options.janus_warm_up_s };
     let peer =
         peer.map(|cluster| Subject { side: Side::Peer, cluster, warm_up_s: options.warm_up_s });
@@ -197,7 +200,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Runs replay scenarios on one new cluster per system. All of `kinds` must need the same number of brokers.
+    /// Runs the scenarios that resend pre-encoded requests, on one new cluster per system. All of
+    /// `kinds` must need the same number of brokers.
     async fn replays(&mut self, kinds: &[Replay]) -> Result<()> {
         let Some(brokers) = kinds.first().map(|it| it.brokers()) else { return Ok(()) };
         let alternates = self.subjects.len() > 1;
@@ -281,7 +285,8 @@ impl Run<'_> {
                 }
             }
             Err(error) => {
-                // Report an exited server as the root cause, unless the scenario stops its own cluster anyway.
+                // Report an exited server as the root cause, unless the scenario stops its own
+                // cluster anyway.
                 let ended = match scenario.needs_new_cluster() {
                     true => None,
                     false => subject.cluster.servers().err(),

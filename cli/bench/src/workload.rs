@@ -1,4 +1,4 @@
-//! The sizes and the loads of the scenarios, and the result of one measurement.
+//! Each benchmark scenario's workload and size, and the type that holds its measured values.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::scenario::{Compression, Scenario, Values};
 /// The settings of a topic that syncs before every acknowledgement.
 pub(crate) const SYNCED: &[(&str, &str)] = &[("flush.messages", "1")];
 
-/// How long a cluster gets no traffic before it counts as idle. Brokers evict their log tails some seconds after a
-/// load, and jemalloc releases that memory within ten more.
+/// How long a cluster gets no traffic before it counts as idle. Brokers evict their log tails some
+/// seconds after a load, and jemalloc releases that memory within ten more.
 pub(crate) const QUIET_S: u64 = 25;
 
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
@@ -104,7 +104,7 @@ impl Sizes {
     }
 }
 
-/// The measured values, and the cores that other processes used meanwhile.
+/// One scenario's metric values, and the CPU usage of unrelated processes during the measurement.
 #[derive(Debug)]
 pub(crate) struct Measured {
     pub values: Values,

@@ -78,7 +78,8 @@ pub(crate) fn apply(config: &mut ClientConfig, settings: &Settings) {
 pub(crate) fn non_default(settings: &Settings) -> BTreeMap<String, String> {
     let mut config = ClientConfig::new();
     apply(&mut config, settings);
-    // librdkafka reports the defaults of topic properties only once one of them is set.
+    // Set `acks`, because librdkafka reports the defaults of topic properties only once one of them
+    // is set.
     let defaults = ClientConfig::new().set("acks", "all").create_native_config().ok();
     let effective = config.create_native_config().ok();
     let differs = |key: &str| {

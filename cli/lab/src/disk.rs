@@ -1,7 +1,7 @@
-//! Disk faults of a run: IO errors and delays, loss of unsynced data, and bit flips.
+//! Injects disk faults: IO errors and delays, loss of unsynced data, and bit flips.
 //!
-//! The `disk-faults` library injects the first kind inside the server's process. The other two
-//! modify the files of a killed server.
+//! The preloaded `disk-faults` library injects errors and delays inside the server's process. For
+//! data loss and bit flips, this module modifies the files of a killed server.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,7 +13,8 @@ use rand::RngExt;
 
 use crate::experiment::Disk;
 
-/// The extended attribute in which the library records a file's synced length.
+/// The extended attribute in which the `disk-faults` library records a file's length at its last
+/// sync.
 const SYNCED: &str = "user.synced";
 /// The size of a batch's base offset and length fields. The batch length excludes both.
 const BATCH_PREFIX_BYTES: u64 = 12;

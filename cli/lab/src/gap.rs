@@ -1,12 +1,14 @@
-//! How long a fault kept clients waiting.
+//! Measures how long a fault kept clients waiting (its "gap").
 //!
-//! The gap of a fault is, over all partitions, the longest time from the intended send time of the
-//! oldest record that was unacknowledged after the fault to the first acknowledgement. Intended
-//! send times come from a schedule, which avoids coordinated omission. A partition may acknowledge
-//! its in-flight records and stall only then. Such later stalls (`Silence`) count too, from the
-//! oldest pending record or the last acknowledgement, whichever is later.
+//! A partition's wait runs from the scheduled send time of its oldest unacknowledged record to its
+//! first acknowledgement after the fault. The gap is the longest wait of any partition. Using
+//! scheduled send times avoids coordinated omission.
 //!
-//! Reads are measured alike: a record "acknowledged" then is one that the reader received.
+//! A partition may acknowledge its in-flight records and stall only then. Such later stalls
+//! (`Silence`) count too, from the oldest pending record or the last acknowledgement, whichever is
+//! later.
+//!
+//! Reads are measured the same way, with delivery to the consumer as the acknowledgement.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,8 @@ pub struct PhaseGap {
     pub gap_ms: u64,
     /// The index of the partition with the longest stall.
     pub partition: Option<usize>,
-    /// False if some partition never got its first acknowledgement.
+    /// Whether every partition with pending records acknowledged one after this measurement phase
+    /// began.
     pub recovered: bool,
     /// The longest stall of each partition, if any.
     #[serde(skip)]
@@ -70,7 +73,7 @@ struct Partition {
     /// The intended send time of the oldest record that failed since the last acknowledgement.
     given_up_us: Option<u64>,
     last_acknowledged_us: u64,
-    /// The index of the first phase that still awaits an acknowledgement from this partition.
+    /// The number of measurement phases that had begun at this partition's last acknowledgement.
     answered_phases: usize,
     /// Stalls count as a fault's outage until a record scheduled at or after this time is
     /// acknowledged.
@@ -143,7 +146,7 @@ impl Gaps {
         self.partitions[partition].remove(intended_us);
     }
 
-    /// Stops waiting for the records that are pending now.
+    /// Discards all pending records, so that their waiting time does not count as a stall.
     pub(crate) fn forget_pending(&mut self) {
         self.partitions.iter_mut().for_each(|it| it.outstanding.clear());
     }
@@ -159,7 +162,7 @@ impl Gaps {
         });
     }
 
-    /// A fault is about to be injected: stalls count as its outage from now on.
+    /// Starts attributing stalls to a fault. Call it just before the fault is injected.
     pub(crate) fn open_outage(&mut self) {
         self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(u64::MAX));
     }
@@ -198,7 +201,7 @@ impl Gaps {
             .collect()
     }
 
-    /// The longest stall of the current phase so far, including an ongoing one.
+    /// The longest stall since the last [`Self::mark`], including an ongoing one.
     pub fn current_ms(&self, now_us: u64) -> u64 {
         let known = self.phases.last().map_or(0, Phase::gap_us);
         known.div_ceil(1000).max(self.waiting_ms(now_us))
@@ -219,12 +222,13 @@ impl Gaps {
         oldest_us.map_or(0, |oldest_us| now_us.saturating_sub(oldest_us).div_ceil(1000))
     }
 
-    /// Whether every partition has acknowledged something since the phase began.
+    /// Whether every partition has acknowledged a record since the last [`Self::mark`].
     pub fn all_answered(&self) -> bool {
         self.partitions.iter().all(|state| state.answered_phases == self.phases.len())
     }
 
-    /// Attributes ongoing stalls to their phases.
+    /// Counts each partition's ongoing stall towards the current measurement phase. If `last`, also
+    /// marks the phases that still await an acknowledgement as not recovered.
     fn charge_waiting(&mut self, now_us: u64, last: bool) {
         let Some(current) = self.phases.len().checked_sub(1) else { return };
         for (partition, state) in self.partitions.iter().enumerate() {

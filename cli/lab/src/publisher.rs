@@ -53,10 +53,10 @@ impl RunClock {
     }
 }
 
-/// The minimum sleep of a schedule, so records are sent in small bursts.
+/// The shortest sleep between sends. Records that become due meanwhile are sent in one burst.
 const TICK_US: u64 = 2000;
 
-/// The maximum sleep of a schedule, so that it notices the stop flag.
+/// The longest sleep between checks of the stop flag while waiting to send a record.
 const STOP_CHECK_US: u64 = 100_000;
 
 /// A producer's send times: evenly spaced, and independent of acknowledgements.

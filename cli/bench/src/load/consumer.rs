@@ -71,8 +71,8 @@ pub(crate) fn settings() -> Settings {
     [
         ("enable.auto.commit", "false"),
         ("auto.offset.reset", "earliest"),
-        // By default a consumer with a full queue backs off for a second, so once it fell behind, the benchmark would
-        // measure the client.
+        // By default a consumer with a full queue backs off for a second, so once it fell behind,
+        // the benchmark would measure the client.
         ("fetch.queue.backoff.ms", "10"),
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
@@ -97,7 +97,8 @@ pub(crate) fn assigned(
     Ok(consumer)
 }
 
-/// Consumes until all expected records have arrived, or, once their number is known, none arrives for `time_limit`.
+/// Consumes until all expected records have arrived. After the producer has finished, gives up if
+/// no record arrives for `time_limit`.
 pub(crate) fn consume(
     consumer: &BaseConsumer,
     mut guard: Guard,

@@ -1,4 +1,5 @@
-//! Verifies at full rate that each partition returns every produced record exactly once and in order.
+//! Verifies at full rate that each partition returns every produced record exactly once and in
+//! order.
 
 use super::payload::Header;
 

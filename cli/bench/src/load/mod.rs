@@ -1,12 +1,13 @@
-//! Runs one load against one cluster: a producer, a consumer, and a meter for the servers' resource usage.
+//! Runs one load against one cluster: a producer, a consumer, and a meter for the servers' resource
+//! usage.
 //!
 //! ```text
 //!  producer thread ──> topic of its own, 16 partitions, 3 replicas ──> consumer thread ──> guard
 //!     meter: from the first record that counts to the last one consumed
 //! ```
 //!
-//! One priming record per partition is produced and consumed before the meter starts, which establishes connections,
-//! leaders and consumer positions.
+//! One priming record per partition is produced and consumed before the meter starts, which
+//! establishes connections, leaders and consumer positions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -67,7 +68,7 @@ pub(crate) enum Batching {
     ShortQueue,
     /// Records are sent immediately, without lingering.
     Latency,
-    /// One record in one request, always.
+    /// No batching: each Produce request carries exactly one record.
     OneRecord,
 }
 
@@ -187,7 +188,8 @@ impl Load {
         cancelled: Arc<AtomicBool>,
     ) -> Result<Outcome> {
         let bytes = self.records_max.checked_mul(self.value_bytes as u64);
-        // A load without a record limit (`u64::MAX`) overflows here and pre-faults no memory.
+        // Pre-fault memory for the brokers' page cache. Reserve none if the load has no record
+        // limit (`u64::MAX`), in which case `bytes` has overflowed to `None`.
         let mut pages = SparePages::new(bytes.unwrap_or(0)).context("cannot reserve memory")?;
         let run = new_run();
         let shared = Arc::new(Shared::new(cancelled));

@@ -1,9 +1,11 @@
-//! Record values: a header with the run ID, sequence number and scheduled send time, then JSON event text.
+//! Record values: a header with the run ID, sequence number and scheduled send time, then JSON
+//! event text.
 
 /// Run ID, per-partition sequence number and scheduled send time: eight bytes each.
 pub(crate) const HEADER_BYTES: usize = 24;
 
-/// The number of distinct texts. It is prime, so each partition cycles through all of them and no batch repeats one.
+/// The number of pre-generated JSON bodies for record values. It is prime, so each partition cycles
+/// through all bodies and no batch repeats one.
 const TEXTS: usize = 1021;
 
 /// The header at the start of a record's value.

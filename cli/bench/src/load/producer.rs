@@ -1,4 +1,5 @@
-//! The producer of a load: one thread that sends unthrottled or at a fixed rate, and counts deliveries.
+//! The producer of a load: one thread that sends unthrottled or at a fixed rate, and counts
+//! deliveries.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -77,8 +78,8 @@ impl ProducerContext for Deliveries {
 }
 
 impl Deliveries {
-    /// Takes the acknowledgements that have arrived, or pauses if there are none. A poll with a timeout would spin
-    /// for its last millisecond, and take a core from the cluster.
+    /// Takes the acknowledgements that have arrived, or pauses if there are none. A poll with a
+    /// timeout would spin for its last millisecond, and take a core from the cluster.
     fn take_or_pause(&self, producer: &BaseProducer<Self>, pause: Duration) {
         if !self.take(producer) {
             thread::sleep(pause);
@@ -113,7 +114,7 @@ impl Deliveries {
     }
 }
 
-/// A producer and what it has sent.
+/// The benchmark's librdkafka producer, with its counts of sent records and commits.
 pub(crate) struct Producer {
     producer: BaseProducer<Deliveries>,
     deliveries: Deliveries,
@@ -133,7 +134,8 @@ pub(crate) fn settings(load: &Load) -> Settings {
         ("acks", "all".to_owned()),
         ("enable.idempotence", "true".to_owned()),
         ("message.timeout.ms", super::DELIVERY_TIMEOUT.as_millis().to_string()),
-        // Kafka may be slow to report a new partition's leader, so retry quickly, on both clusters alike.
+        // Kafka may be slow to report a new partition's leader, so retry quickly, on both clusters
+        // alike.
         ("retry.backoff.ms", "50".to_owned()),
         ("retry.backoff.max.ms", "250".to_owned()),
         ("compression.type", load.compression_type().to_owned()),
@@ -262,7 +264,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends at a fixed rate. A late record keeps its scheduled time, which avoids coordinated omission.
+    /// Sends at a fixed rate. A late record keeps its scheduled time, which avoids coordinated
+    /// omission.
     fn on_schedule(&mut self, rate: u32, records: u64, shared: &Shared) -> Result<()> {
         let interval_us = 1e6 / f64::from(rate);
         let first_us = shared.now_us() as f64;
@@ -303,7 +306,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Makes all records visible: waits for their acknowledgements, and commits if there is a transaction.
+    /// Makes all records visible: waits for their acknowledgements, and commits if there is a
+    /// transaction.
     pub(crate) fn flush(&mut self, shared: &Shared) -> Result<()> {
         if !self.is_transactional {
             return self.settle(shared);

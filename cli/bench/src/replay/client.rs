@@ -38,7 +38,8 @@ impl Batch {
         Ok(Self { header: BatchHeader::parse(&bytes)?, bytes })
     }
 
-    /// Checks that `fetched` has copies of this batch from `offset` on. Returns the offset after them.
+    /// Checks that every batch in `fetched` is the batch that was sent, at consecutive offsets from
+    /// `offset`. Returns the next offset to fetch.
     fn verify(&self, fetched: &[u8], mut offset: i64) -> Result<i64> {
         // Stop at the first parse error, because a fetch response may end with a partial batch.
         for (at, header) in batches(fetched).map_while(Result::ok) {

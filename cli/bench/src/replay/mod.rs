@@ -1,7 +1,8 @@
 //! Benchmarks that resend pre-encoded requests, with the client and the servers on separate cores,
 //! so that the client is not the bottleneck.
 //!
-//! `topic` prepares a topic, `client` sends and verifies the requests, and `cores` pins the threads.
+//! `topic` prepares a topic, `client` sends and verifies the requests, and `cores` pins the
+//! threads.
 
 mod client;
 mod cores;
@@ -42,7 +43,8 @@ const DELETION_TIME: Duration = Duration::from_secs(2);
 /// takes a heartbeat or two.
 const RESUME_TIME: Duration = Duration::from_secs(5);
 
-/// Starts and pins a cluster, and warms it up. Returns the settings that were chosen for it.
+/// Starts a cluster, warms it up, and pins its servers to their own CPU cores. Returns the server
+/// settings that were tuned for those cores.
 pub(crate) async fn start(
     cluster: &mut dyn Cluster,
     brokers: i32,

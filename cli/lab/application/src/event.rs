@@ -75,11 +75,12 @@ pub enum Event {
     Produce(Produce),
     /// The application received the offsets `from..to`.
     Fetch { partition: Partition, from: i64, to: i64, read_committed: bool },
-    /// The application looked up the end of a partition.
+    /// The application looked up a partition's latest offset with ListOffsets.
     LatestOffset { partition: Partition, offset: i64 },
     /// An offset commit that the coordinator did not reject.
     Commit { group: String, partition: Partition, offset: i64, transactional: bool },
-    /// `committed` is true if the coordinator acknowledged a commit.
+    /// The application ended a transaction. `committed` is true if the coordinator acknowledged a
+    /// commit.
     EndTransaction { producer_id: i64, producer_epoch: i16, committed: bool },
     /// The lab produced an input record.
     Input { partition: Partition, offset: i64 },
@@ -91,7 +92,8 @@ pub enum Event {
     Stop,
     /// A whole partition, read after the application had stopped.
     Log(Log),
-    /// A reason why the evidence is incomplete.
+    /// The run cannot be fully checked, for example because a consumer group bypassed the recording
+    /// proxy.
     Incomplete { reason: String },
     /// Marks the end of the recording.
     End,

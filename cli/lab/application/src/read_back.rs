@@ -38,7 +38,8 @@ fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ReadBac
     ReadBackError::Request(error.into())
 }
 
-/// Records the log of every partition, and any group that the proxy has not seen.
+/// Reads every partition into `recording`. Marks the recording incomplete if the brokers list a
+/// consumer group that bypassed the proxy.
 pub async fn read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), ReadBackError> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
@@ -136,7 +137,7 @@ impl Reader {
     }
 
     fn append(&mut self, bytes: &Bytes) -> Result<(), BatchError> {
-        // A response may end with a partial batch.
+        // Stop at the first parse error, because a fetch response may end with a partial batch.
         for (range, header) in records::batches(bytes).map_while(Result::ok) {
             let batch = bytes.slice(range);
             self.position = header.next_offset();

@@ -75,8 +75,8 @@ impl Progress {
         self.open_transactions.iter().any(|it| it.1 == topic)
     }
 
-    /// Whether a partition with committed offsets has had no records fetched since `at_us`,
-    /// although it holds unread records that the application produced.
+    /// Whether the application has stopped fetching, since `at_us`, a partition that still holds
+    /// unread records from its own producer. Only partitions with committed offsets count.
     pub fn has_stalled_consumer(&self, at_us: u64) -> bool {
         let mut consumed = self.positions.values().filter(|it| it.committed.is_some());
         consumed.any(|it| it.produced >= Some(it.fetched) && it.fetched_us <= at_us)
@@ -107,8 +107,8 @@ impl Progress {
                 let position = self.position(partition);
                 (position.fetched, position.fetched_us) = (*to, at_us);
             }
-            // A restarted application neither retries the old process's batches nor commits its
-            // transactions.
+            // Forget pending retries and open transactions, because a restarted application does
+            // not continue them.
             Event::Stop => (self.retrying, self.open_transactions) = Default::default(),
             Event::Commit { partition, offset, .. } => {
                 self.position(partition).committed = Some(*offset);
@@ -159,7 +159,7 @@ impl Recording {
         self.lock().size_bytes
     }
 
-    /// Records a reason why the evidence is incomplete, which prevents a pass.
+    /// Records why the application's run cannot be fully checked, which prevents a pass.
     pub fn mark_incomplete(&self, reason: impl Into<String>) {
         let mut state = self.lock();
         if state.incomplete.len() < REASONS_MAX {

@@ -104,7 +104,8 @@ pub(crate) fn add_election(
     true
 }
 
-/// Adds the time until a server was back, if it was restarted or paused. Returns whether it was.
+/// Adds the time that `server` was down or paused to the critical path. Returns whether it had any
+/// downtime.
 pub(crate) fn add_downtime(
     path: &mut Builder,
     events: &[Recorded],

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::recording::{CLOCK_ERROR_US, Recorded, between};
 
-/// What a client was waiting for.
+/// A stage of an outage, such as failure detection or controller election, to which a client's
+/// waiting time is attributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -81,7 +82,7 @@ pub struct Step {
     pub server: String,
     /// A description of the event that ended the step.
     pub event: String,
-    /// The config keys that limit the step's duration.
+    /// The config keys, such as timeouts, that limit how long this step of the outage can take.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<String>,
 }
@@ -94,7 +95,7 @@ pub struct Path {
 }
 
 impl Path {
-    /// The total time in a phase.
+    /// The total time that the outage spent in `phase`, such as failure detection.
     pub fn us(&self, phase: Phase) -> u64 {
         self.of(phase).map(Step::length_us).sum()
     }
@@ -114,7 +115,7 @@ impl Step {
     }
 }
 
-/// Collects steps in causal order.
+/// Builds an outage's critical path by appending steps in causal order.
 pub(crate) struct Builder {
     outage: Outage,
     now_us: u64,
@@ -127,7 +128,7 @@ impl Builder {
         Self { outage, now_us: outage.fault_us, steps: Vec::new() }
     }
 
-    /// Adds a step that ends at an event.
+    /// Extends the critical path up to the event `end`, and attributes that time to `phase`.
     pub(crate) fn until(&mut self, phase: Phase, end: &Recorded, settings: &[&str]) {
         self.step(phase, end.at_us, &end.server, &end.event, settings);
     }
@@ -164,7 +165,8 @@ impl Builder {
         (from_us.saturating_sub(CLOCK_ERROR_US)..to_us).contains(&self.now_us)
     }
 
-    /// Skips the time before the client began to wait, if no step links the outage to the fault.
+    /// If the path has no steps yet, moves its start from the fault to the start of the client's
+    /// stall, because no event links the two.
     pub(crate) fn skip_unrelated(&mut self) {
         if self.steps.is_empty() {
             self.now_us = self.outage.from_us.clamp(self.now_us, self.outage.to_us);

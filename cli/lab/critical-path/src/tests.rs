@@ -153,7 +153,7 @@ fn only_events_before_the_end_of_the_outage_count() {
     let events =
         recording(&[change(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]), write(400)]);
     assert_eq!(phases(&of_writes(&events, &partition(), outage(40, 50))), [(Unexplained, 10)]);
-    // The first record was scheduled only after the failover.
+    // Failure detection is on the path even if the client began to wait only after the failover.
     assert_eq!(of_writes(&events, &partition(), outage(399, 403)).us(Detect), 100_000);
 }
 

@@ -42,7 +42,8 @@ pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -
     for change in changes.iter().filter(|it| since <= Some(it.position)) {
         change.add_to(&mut path, events);
     }
-    // If the ISR only shrank, the producer's requests were already waiting on this leader.
+    // Check whether an ISR shrink alone unblocked the writes. The producer's requests were then
+    // already waiting on this leader, so no time is attributed to the client.
     let is_released = since.is_none() && last.min_isr <= last.before.isr.len();
     let release = advances
         .clone()
@@ -127,8 +128,8 @@ impl<'a> Change<'a> {
             }
             None => Phase::Unexplained,
         };
-        // End the step when the broker has applied the whole update, and so names the new leader in
-        // Metadata responses, or when the partition first serves, if that is earlier.
+        // End the step at the partition's next event on this broker, or earlier if the broker has
+        // applied the whole metadata update: its Metadata responses then name the new leader.
         let published = applied.clone().find(|(it, _)| *it == position);
         let served = of_server(events, leader, u64::MAX).find(|it| {
             self.recorded.at_us < it.at_us

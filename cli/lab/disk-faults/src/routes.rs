@@ -45,7 +45,7 @@ unsafe extern "C" fn connect(socket: c_int, address: *const sockaddr, length: so
             );
             call((&raw const copy).cast())
         } else if is(libc::AF_INET6, size_of::<sockaddr_in6>()) {
-            // Java reaches IPv4 addresses through IPv6 sockets.
+            // Redirect IPv6 sockets too, because Java reaches IPv4 addresses through them.
             let mut copy = address.cast::<sockaddr_in6>().read_unaligned();
             copy.sin6_port = route(
                 copy.sin6_port,

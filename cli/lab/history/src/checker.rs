@@ -2,8 +2,8 @@
 //! records.
 //!
 //! The rules follow published consistency tests of Kafka-like systems, and run in linear passes:
-//! version orders first (`versions`), then set membership (lost, unseen, phantom), then the order
-//! that each process saw, then dependency cycles among transactions.
+//! reconstruct each partition's log (`versions`), compare the records sent with those read, check
+//! the order that each client saw, and look for dependency cycles among transactions.
 
 use std::collections::{HashMap, HashSet};
 

@@ -50,7 +50,7 @@ pub enum FinalRead {
 /// One record produced to one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Send {
-    /// The partition.
+    /// The topic partition, as an index into the history's partition names.
     pub key: Key,
     /// The acknowledged offset, if any.
     pub offset: Option<i64>,
@@ -60,12 +60,12 @@ pub struct Send {
 /// The records of one partition that one poll returned, in delivery order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poll {
-    /// The partition.
+    /// The topic partition, as an index into the history's partition names.
     pub key: Key,
     /// Whether the partition was assigned or revoked during the poll, so that the consumer's
     /// position may jump.
     pub rebalanced: bool,
-    /// Offsets and values.
+    /// The offset and value of each polled record.
     pub records: Vec<(i64, Value)>,
     /// When the last record arrived, if that was recorded.
     pub received_us: Option<u64>,
@@ -75,9 +75,9 @@ pub struct Poll {
 /// one clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Span {
-    /// No attempt was sent before this time.
+    /// A lower bound on the time at which the request was first sent.
     pub from_us: u64,
-    /// The result was known by this time.
+    /// The time by which the client knew the request's result.
     pub to_us: u64,
 }
 
@@ -110,7 +110,7 @@ pub enum Action {
     /// A client listed a partition's offsets after all faults, producers and transaction timeouts
     /// had ended.
     Settled {
-        /// The partition.
+        /// The topic partition, as an index into the history's partition names.
         key: Key,
         /// The last stable offset.
         stable: i64,

@@ -20,8 +20,8 @@ struct Consumer {
 struct Log<'a> {
     name: &'a str,
     versions: &'a KeyVersions,
-    /// The positions that a consumer must not skip, sorted. A record that no consumer read counts
-    /// as lost instead.
+    /// The sorted log positions of the records that a consumer must not skip. Omits records that no
+    /// consumer read, which are reported as lost instead.
     required: Vec<usize>,
     /// Whether a member of the group received the record, or was already reported for skipping it.
     delivered: Vec<bool>,
@@ -81,8 +81,8 @@ fn follow(
         let log = &mut logs[poll.key as usize];
         let earlier_poll = within.get(&poll.key).copied();
         let mut previous = earlier_poll.or_else(|| consumer.places.get(&poll.key).copied());
-        // A group member's position may jump between two operations. Within one operation it may
-        // not, unless its assignment changed meanwhile.
+        // Allow a group member's position to jump between two recorded operations. Within one
+        // operation, allow a jump only after a rebalance.
         let mut may_jump = poll.rebalanced || (earlier_poll.is_none() && consumer.subscribed);
         for (offset, value) in &poll.records {
             let to = log.versions.place_of_offset(*offset);
@@ -117,7 +117,8 @@ impl Log<'_> {
 
     fn is_jump(&self, from: usize, to: usize) -> bool {
         if to <= from {
-            // Rereading an overwritten offset is legal. The overwrite is reported as inconsistent.
+            // Allow a consumer to move back to an offset whose record was overwritten. The
+            // overwrite itself is reported as `inconsistent`.
             return !self.versions.slots[to].is_contested;
         }
         from + 1 < to && !self.required_between(from, to).is_empty()

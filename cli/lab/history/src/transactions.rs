@@ -1,9 +1,9 @@
-//! The guarantees of transactions that need times or offsets: isolation, fencing, exactly-once
-//! processing and progress.
+//! Checks the transaction guarantees that depend on recorded times or offsets: isolation, fencing,
+//! exactly-once processing and progress.
 //!
-//! Atomicity needs no rule here. A transaction counts as committed once any of its records is read,
-//! so the others are reported as lost. Partitions become visible at different moments, so no rule
-//! compares them before the final read.
+//! The check for lost records covers atomicity: once any record of a transaction is read, its
+//! missing records are reported as lost. A commit becomes visible at a different moment in each
+//! partition, so partitions are compared only after the final read of the whole topic.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -131,7 +131,8 @@ fn find_inexact_processing(
 }
 
 fn check_stable_offsets(history: &History, verdict: &mut Verdict) {
-    // (time, is the response, key, offset). At equal times a request sorts first, so it counts as
+    // Collect the start and end of each last stable offset lookup as (time, is response, partition,
+    // offset). Requests sort before responses of the same time, so such lookups count as
     // concurrent.
     let mut events = Vec::new();
     for operation in history.operations().iter().filter(|it| it.outcome == Outcome::Ok) {

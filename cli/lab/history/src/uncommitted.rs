@@ -1,8 +1,8 @@
 //! Checks `read_uncommitted` consumers.
 //!
-//! They may see open and aborted transactions, so their reads prove no commit and stay out of the
-//! version order. They must still agree with it: one value per offset, in order, and no committed
-//! record left out.
+//! These consumers may see open and aborted transactions, so their reads are not used to
+//! reconstruct the committed log. The reads must still agree with that log: one value per offset,
+//! in order, and no committed record left out.
 
 use std::collections::{BTreeMap, HashMap};
 

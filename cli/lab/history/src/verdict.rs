@@ -103,11 +103,13 @@ pub struct Verdict {
     /// Partitions in which a transaction stayed open beyond its timeout.
     pub hanging_transaction: Finding,
 
-    /// Acknowledged values that no poll returned; part of `lost` once the final read is complete.
+    /// Acknowledged records that no consumer received. They also count as `lost` if the whole topic
+    /// was read back at the end.
     pub unseen: Finding,
     /// Records that a group's member read again after a change of its assignment. Allowed.
     pub redelivered: Finding,
-    /// Members of groups that jumped forward, to where another member had committed. Allowed.
+    /// Group members that skipped ahead to another member's committed offset. This is not a
+    /// violation.
     pub group_skipped: Finding,
     /// Write-only dependency cycles. Allowed, because Kafka does not isolate writes.
     pub write_cycle: Finding,

@@ -1,9 +1,8 @@
-//! The version order of every key: the sequence of values in its log, reconstructed from all
-//! observations.
+//! Reconstructs each partition's log (its "version order") from what the clients observed.
 //!
-//! Offsets come from sends that must have committed and from all polls. Offset gaps are legal
-//! (transaction markers take offsets too), so values get dense positions, called places: place n +
-//! 1 directly follows place n.
+//! Offsets come from all polls, and from sends that are known to have committed. Offsets may have
+//! gaps, for example at transaction markers, so each record also gets a consecutive index, called
+//! its place.
 
 use std::collections::HashMap;
 
@@ -22,14 +21,16 @@ pub(super) struct Version {
     pub reader: Option<u32>,
     /// The offset at which the value was first observed.
     offset: Option<i64>,
-    /// The index in `KeyVersions::slots` of the value's first occurrence.
+    /// The position of this record value's first occurrence in the reconstructed log, as an index
+    /// into `KeyVersions::slots`.
     pub first: Option<u32>,
     /// The lowest offset at which the value occurs.
     first_offset: i64,
-    /// The index in `KeyVersions::slots` of the value's last occurrence.
+    /// The position of this record value's last occurrence in the reconstructed log, as an index
+    /// into `KeyVersions::slots`.
     pub last: u32,
-    /// The value's first index in `KeyVersions::order`. `None` if its offset is unknown, or a
-    /// conflicting value was chosen for that offset.
+    /// The record value's first position in the reconstructed log (`KeyVersions::order`). `None` if
+    /// its offset is unknown, or that log holds a conflicting value there.
     pub place: Option<u32>,
 }
 
@@ -42,7 +43,8 @@ pub(super) struct KeyVersions {
     /// The observed offsets in ascending order, with the same indexes as `order`.
     pub slots: Vec<Slot>,
     evidence: Vec<(i64, Value)>,
-    /// The length of the sorted prefix of `evidence` that comes from polls.
+    /// How many leading (offset, value) pairs in `evidence` were observed by consumers. These pairs
+    /// are sorted.
     polled: usize,
 }
 
@@ -60,7 +62,7 @@ impl KeyVersions {
         self.values.get(&value).and_then(|version| version.offset)
     }
 
-    /// The value's first index in `order`, if it has one.
+    /// The first position of `value` in the reconstructed log, if it is in that log.
     pub(super) fn place(&self, value: Value) -> Option<i64> {
         self.values.get(&value).and_then(|version| version.place).map(i64::from)
     }
@@ -85,8 +87,9 @@ impl KeyVersions {
         self.polled = self.evidence.len();
     }
 
-    /// The offset at which consumers read `value`, if they prove that it is not at its acknowledged
-    /// `offset`. `was_reached` means that the final read covered that offset.
+    /// Detects an acknowledgement with a wrong offset. If the polls prove that `value` is not at
+    /// `offset`, returns the offset where it was read. `was_reached` means that the final read of
+    /// the partition covered `offset`.
     fn read_elsewhere(&self, offset: i64, value: Value, was_reached: bool) -> Option<i64> {
         let version = self.values.get(&value).filter(|it| it.reader.is_some())?;
         let read = version.offset.filter(|it| *it != offset)?;
@@ -182,8 +185,8 @@ pub(super) fn versions(
     keys
 }
 
-/// The process that did the final read. A record that it misses is gone, even if it was read
-/// earlier.
+/// The ID of the consumer that read the whole topic at the end. A record that this consumer missed
+/// counts as lost, even if it was read earlier.
 fn last_reader(history: &History) -> Option<u32> {
     let reads = |operation: &&Operation| {
         matches!(operation.action, Action::Poll(_) | Action::Assign(_) | Action::Subscribe(_))

@@ -323,7 +323,8 @@ fn a_fenced_producer_must_not_commit() {
 {"process":0,"outcome":"ok","transaction":[{"send":["x",0,1]},{"commit":50}]}
 {"process":1,"outcome":"ok","init":["a",{"from_us":30,"to_us":40}]}"#;
     finds(text, &["fenced_commit"]);
-    // Not a violation: the second initialization overlaps the first one, or the commit.
+    // A commit is legal if the second producer's initialization overlaps the first producer's
+    // initialization or commit.
     finds(&text.replace("30", "15"), &[]);
     finds(&text.replace("40", "55"), &[]);
 }

@@ -130,8 +130,8 @@ fn skip_one(history: &mut History, random: &mut StdRng) {
     skip_in(READERS, history, random);
 }
 
-/// One of the first `readers` consumers skips a record. If the final reader skips it, it also
-/// counts as lost.
+/// Makes one of the first `readers` consumers skip a record. The record also counts as lost if that
+/// consumer is the one that reads the topic back at the end.
 fn skip_in(readers: u32, history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     let reader = FIRST_READER + random.random_range(0..readers);
@@ -272,8 +272,8 @@ fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
     }
 }
 
-/// Deletes the start of a partition. Retention accounts for all but `excess` of the deleted
-/// records.
+/// Simulates retention that deletes a partition's first records, including `excess` records at or
+/// above the reported log start offset.
 fn expire(history: &mut History, random: &mut StdRng, excess: i64) {
     let (key, offset) = anywhere(random);
     records_of(history, key).for_each(|records| records.retain(|record| record.0 >= offset));

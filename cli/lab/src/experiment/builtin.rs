@@ -81,8 +81,8 @@ pub const CAMPAIGNS: &[(&str, u32)] = &[
     ("bridge", 10),
     ("leader-alone", 10),
     ("controller-cut", 10),
-    // The target is 50 conclusive repeats. A few are inconclusive, because one fault removes the
-    // target of another.
+    // Run 55 times to get 50 pass or fail results. A few runs are inconclusive, because one random
+    // fault stops the server that another should hit.
     ("random", 55),
     ("everything", 20),
     ("mode-switch", 10),
@@ -157,7 +157,7 @@ mod tests {
         for line in settings {
             parse(&TEMPLATE.replace(line, &line[2..]));
         }
-        // Each line of the table of actions must parse, with the settings that it names.
+        // Each fault action that the template's comments list must parse, with its listed settings.
         let (before, fault) = TEMPLATE.split_once("kill = \"leader 0\"\n").unwrap();
         let acts = before.lines().filter_map(|line| line.strip_prefix("#   "));
         let acts = acts.filter(|line| line.starts_with(|it: char| it.is_ascii_lowercase()));

@@ -13,7 +13,7 @@ use super::fault_target::{FaultTarget, Servers};
 pub struct Fault {
     /// The start time, in seconds after the load has become steady.
     pub at_s: f64,
-    /// The upper bound of a random additional delay, in seconds.
+    /// The maximum random delay added to the fault's start time, in seconds.
     pub spread_s: f64,
     /// The kind of fault.
     pub act: Act,
@@ -58,7 +58,7 @@ impl Fault {
 pub enum SwitchStep {
     /// The metadata store to switch to has been chosen.
     Planned,
-    /// The target store has a leader, which copies the metadata.
+    /// The new metadata store has a leader, which is copying the metadata from the old store.
     Copying,
     /// The new metadata store has caught up with the old one for the first time.
     Copied,
@@ -66,7 +66,7 @@ pub enum SwitchStep {
     Frozen,
     /// The old metadata store has recorded the switch to the new one, and accepts no more writes.
     Left,
-    /// The new store is active.
+    /// The switch is done: the cluster runs on the new metadata store.
     Serving,
 }
 
@@ -81,9 +81,10 @@ impl fmt::Display for SwitchStep {
 pub enum Act {
     /// Kills the target with SIGKILL, and restarts it when the fault ends.
     Kill,
-    /// SIGTERM, which starts a broker's controlled shutdown; started again afterwards.
+    /// Stops the target with SIGTERM (a broker's controlled shutdown), and restarts it when the
+    /// fault ends.
     Stop,
-    /// SIGSTOP, then SIGCONT.
+    /// Pauses the target with SIGSTOP, and resumes it with SIGCONT when the fault ends.
     Pause,
     /// A rolling restart.
     Restart,
@@ -91,14 +92,14 @@ pub enum Act {
     Cut(Way),
     /// Adds latency and jitter to the target's links to other servers.
     Delay {
-        /// The minimum added latency.
+        /// The latency added to each affected network link, before jitter.
         delay_ms: u32,
-        /// The upper bound of a random additional delay.
+        /// The maximum random latency added on top of `delay_ms`.
         jitter_ms: u32,
     },
     /// Limits the bandwidth of the target's links to other servers, in both directions.
     Throttle {
-        /// In kB (1000 bytes) per second, for each connection and direction.
+        /// The bandwidth limit for each connection and direction, in kB (1000 bytes) per second.
         kb_per_s: u32,
     },
     /// A disk fault. If the server exits because of it, it is started again afterwards.
@@ -144,7 +145,7 @@ pub enum Disk {
     Failing,
     /// Every write and every sync takes longer.
     Slow {
-        /// The added latency.
+        /// The latency added to each disk write and sync.
         delay_ms: u32,
     },
 }
@@ -181,7 +182,7 @@ impl Act {
         matches!(self, Self::Disk(_) | Self::Unplug | Self::Flip)
     }
 
-    /// Whether it is a one-off action, for which the file gives no duration.
+    /// Whether this fault runs to completion, like a rolling restart, and so takes no duration.
     fn ends_by_itself(self) -> bool {
         matches!(self, Self::Restart | Self::Replace | Self::Switch | Self::LoseResponse(_))
     }

@@ -83,8 +83,8 @@ impl Experiment {
         Ok(experiment)
     }
 
-    /// Splits a key such as `load.client.linger.ms` into its section's properties and the property
-    /// name.
+    /// Resolves a key such as `load.client.linger.ms` to the property map that it belongs to
+    /// (`load.client`) and the property name (`linger.ms`).
     fn properties_of<'a>(&mut self, key: &'a str) -> Option<(&mut Properties, &'a str)> {
         let Load { topic, client, producer, consumer, .. } = &mut self.load;
         let all = [&mut self.cluster.set, topic, client, producer, consumer];
@@ -176,7 +176,7 @@ pub(crate) fn toml_error(name: &str, text: &str, error: &toml::de::Error) -> Fil
 
 /// Adds a "did you mean" suggestion to an error about an unknown field or variant.
 fn with_suggestion(message: &str) -> String {
-    // serde says: unknown field `repeat`, expected one of `about`, `repeats`, ...
+    // Parse serde's message, which looks like: unknown field `repeat`, expected one of `about`, ...
     let message = message.trim();
     let mut names = message.split('`').skip(1).step_by(2);
     let is_unknown = message.starts_with("unknown ");

@@ -40,7 +40,8 @@ pub struct Experiment {
     pub name: String,
     /// A short description of the experiment.
     pub about: String,
-    /// The kind of unavailability by which systems are compared.
+    /// Which client stall is compared between systems: that of writes, reads, the consumer group or
+    /// admin requests.
     #[serde(default)]
     pub measure: Measure,
     /// The number of repeats for each system under test.
@@ -70,8 +71,8 @@ pub struct Experiment {
     /// How many of the faults are randomly chosen for each repeat; `None` for all.
     #[serde(default)]
     pub draw: Option<u32>,
-    /// Whether the faults that wait for a step of a mode switch are used in rotation. Each gets two
-    /// repeats, one for each direction of the switch.
+    /// Whether to inject the faults that have a `during` step one at a time, in rotation. Each runs
+    /// in two repetitions, one for each direction of the switch between ZooKeeper and raft.
     #[serde(default)]
     pub turns: bool,
     /// The faults to inject.
@@ -130,7 +131,8 @@ pub struct Cluster {
     /// Partitions without traffic, in addition to those of the test topic.
     #[serde(deserialize_with = "within::<_, 0, 1_000_000>")]
     pub idle_partitions: u32,
-    /// The session timeout of brokers in every mode. It overrides that of `timeouts`.
+    /// The broker session timeout, in both raft and ZooKeeper mode. Overrides the experiment's
+    /// `timeouts` preset.
     #[serde(deserialize_with = "some_within::<_, 100, 600_000>")]
     pub session_timeout_ms: Option<u32>,
     /// The TLS and SASL files, set by `janus lab run --secure`.

@@ -119,7 +119,7 @@ impl Load {
         self.idempotence.unwrap_or(self.acks() == Acks::All)
     }
 
-    /// Everything that the experiment sets for producers. A later entry overrides an earlier one.
+    /// The producer properties that the experiment sets. A later entry overrides an earlier one.
     pub fn producer_properties(&self) -> Vec<(String, String)> {
         let guarantees = vec![
             ("acks".to_owned(), self.acks().to_string()),
@@ -128,13 +128,13 @@ impl Load {
         [guarantees, self.client.pairs(), self.producer.pairs()].concat()
     }
 
-    /// Everything that the experiment sets for consumers. A later entry overrides an earlier one.
+    /// The consumer properties that the experiment sets. A later entry overrides an earlier one.
     pub fn consumer_properties(&self) -> Vec<(String, String)> {
         [self.client.pairs(), self.consumer.pairs()].concat()
     }
 
-    /// Moves `acks` and `enable.idempotence` from the properties to their fields, and checks the
-    /// result. An error has the key that is wrong, and the reason.
+    /// Validates the `[load]` section, after moving `acks` and `enable.idempotence` from the client
+    /// properties to their own fields. An error holds the invalid key and the reason.
     pub(super) fn validate(&mut self) -> Result<(), (String, String)> {
         let wrong = |key: &str, reason: &str| (key.to_owned(), reason.to_owned());
         for Properties(properties) in [&mut self.client, &mut self.producer] {

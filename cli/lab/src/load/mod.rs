@@ -83,7 +83,7 @@ pub struct LoadOptions {
     pub group_members: usize,
     /// Settings of all clients; see [`client::prompt_settings`].
     pub client: Settings,
-    /// Overrides for producers.
+    /// The librdkafka properties that apply only to producers.
     pub producer: Settings,
     /// Property overrides for all consumers, except the one that reads the topic back at the end.
     pub consumer: Settings,
@@ -186,7 +186,8 @@ pub struct LoadReport {
     /// The longest read stall of each phase, from a record's scheduled send time until the first
     /// standalone consumer received it.
     pub read_gaps: Vec<PhaseGap>,
-    /// Like `read_gaps`, until the first delivery to any group member. Empty without a group.
+    /// The consumer group's longest stall in each measurement phase, from a record's scheduled send
+    /// time until any member received it. Empty without a group.
     pub group_gaps: Vec<PhaseGap>,
     /// The most rebalances that a member took part in after the warm-up.
     pub rebalances: u64,
@@ -198,8 +199,7 @@ pub struct LoadReport {
     pub final_read_complete: bool,
     /// One error message for each producer that stopped with a fatal error.
     pub stopped: Vec<String>,
-    /// Why records could not be read back to the end, or why a consumer stopped early. Empty: all
-    /// were read.
+    /// Warnings that the topic could not be read back to its end, or that a consumer stopped early.
     pub remarks: Vec<String>,
     /// The client settings, which affect every measured stall.
     pub client: Settings,

@@ -8,7 +8,8 @@ pub const HEADER_BYTES: usize = 32;
 
 const MAGIC: [u8; 8] = *b"janusLAB";
 
-/// The size of each producer's range of record values.
+/// The multiplier that makes record values unique: a value is `producer * PRODUCER_STEP +
+/// sequence`.
 const PRODUCER_STEP: u64 = 1_000_000_000_000;
 
 /// The exclusive upper bound on produced values. Unrecognized records map to values from here on.

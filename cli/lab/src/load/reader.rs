@@ -344,7 +344,7 @@ mod tests {
             // The eager protocol revokes all partitions.
             Rebalance::Assign(&partitions(&[1, 0])),
             Rebalance::Revoke(&partitions(&[0, 1])),
-            // The cooperative protocol names only those that move.
+            // A cooperative rebalance assigns or revokes only the partitions that move.
             Rebalance::Assign(&partitions(&[2])),
             Rebalance::Assign(&partitions(&[3])),
             Rebalance::Revoke(&partitions(&[2])),

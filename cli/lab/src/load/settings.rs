@@ -17,7 +17,8 @@ pub(crate) fn of_producers(options: &LoadOptions) -> Settings {
         None => ("message.timeout.ms", options.delivery_timeout_ms.to_string()),
     };
     let own = [
-        // The clients of an interrupted run must not recreate its deleted topic.
+        // Disable auto-creation, so that the clients of an interrupted run do not recreate its
+        // deleted topic.
         ("allow.auto.create.topics", "false"),
         (timeout, &timeout_ms),
         ("linger.ms", "1"),

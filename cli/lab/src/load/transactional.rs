@@ -215,8 +215,8 @@ fn create(options: &LoadOptions, index: usize) -> anyhow::Result<FutureProducer>
     config.create().context("cannot create a Kafka producer")
 }
 
-/// Waits until no transaction is open, or all have timed out. Returns an [`Action::Settled`] for
-/// each partition.
+/// Waits until no transaction is open, or all should have timed out. Returns each partition's last
+/// stable offset and high watermark as an [`Action::Settled`].
 pub(super) async fn settle(options: &LoadOptions, partitions: i32) -> anyhow::Result<Vec<Action>> {
     let deadline = Instant::now()
         + TRANSACTION_TIMEOUT

@@ -141,7 +141,7 @@ pub(super) fn bar(x: &str, width: &str, y: f64, height: f64, classes: &str, tip:
     html! { rect x=(x) width=(width) y=(y) height=(height) class=(classes) { (title(tip)) } }
 }
 
-/// The attributes of a plot that shows one system.
+/// The CSS class and tooltip data of a plot that shows one system under test.
 pub(super) struct OfSystem<'a> {
     pub style: &'a str,
     /// The key of the data series that `page.js` shows in tooltips.

@@ -32,7 +32,8 @@ pub struct Report {
     pub report: PathBuf,
     /// The seed of all random choices.
     pub seed: u64,
-    /// The kind of unavailability by which systems are compared.
+    /// Which client stall is compared between systems: that of writes, reads, the consumer group or
+    /// admin requests.
     pub measure: Measure,
     /// The failure detection timeouts.
     pub timeouts: Timeouts,
@@ -68,7 +69,8 @@ pub struct Report {
     /// The command that reproduces the run; one for each run in a comparison.
     #[serde(default)]
     pub commands: Vec<String>,
-    /// The conditions that were not the same for all systems.
+    /// The test conditions, such as the replication factor, that differed between the compared
+    /// systems.
     #[serde(default)]
     pub differences: Vec<Difference>,
 }
@@ -116,8 +118,8 @@ pub struct Run {
     /// The names of the metrics that were not fully measured, and so are only lower bounds.
     #[serde(default)]
     pub unobserved: Unobserved,
-    /// The duration of the stall that the fault caused, for the operations that the experiment
-    /// measures.
+    /// How long the fault stalled the operations that the experiment measures: writes, reads or
+    /// admin requests.
     #[serde(default)]
     pub outage_ms: Option<f64>,
     /// From the end of the last fault until every replica was in sync.
@@ -138,8 +140,8 @@ pub struct Run {
     /// Each kind of anomaly that was found, with its evidence.
     #[serde(default)]
     pub anomalies: Vec<Anomaly>,
-    /// The chain of server events that determined the outage's duration. `null` for a system
-    /// without a flight recorder.
+    /// The chain of server events that determined the outage's duration. `null` if the system's
+    /// servers do not record such events.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
     /// Latency percentiles during the faults.
@@ -189,7 +191,8 @@ pub struct SystemReport {
     /// The cluster size and topic configuration, from the first repeat that could read them.
     #[serde(default)]
     pub setup: Setup,
-    /// The broker session timeout that the lab or the cluster description set.
+    /// The broker session timeout, as set by the lab or declared in an external cluster's TOML
+    /// file.
     #[serde(default)]
     pub session_ms: Option<u32>,
     /// The longest stall of the consumer group in each repeat.
@@ -208,10 +211,10 @@ pub struct SystemReport {
 pub struct Replayed {
     /// The repeat's number.
     pub repeat: u32,
-    /// What each server did over time.
+    /// Each server's timeline of events, which the HTML report plays back.
     pub replay: Replay,
-    /// The chain of server events that determined the outage's duration. `null` for a system
-    /// without a flight recorder.
+    /// The chain of server events that determined the outage's duration. `null` if the system's
+    /// servers do not record such events.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
 }
@@ -227,7 +230,7 @@ pub struct MedianRepeat {
     pub until_s: Option<f64>,
     /// The repeat's longest stall of the operations that the experiment measures.
     pub gap_ms: f64,
-    /// The part of the client's stall that preceded the fault.
+    /// How long the client had already been stalled when the fault was injected.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
     pub phases_ms: Phases,
@@ -235,8 +238,8 @@ pub struct MedianRepeat {
     pub timeline: Timeline,
     /// The acknowledgements around the fault.
     pub close_up: CloseUp,
-    /// The chain of server events that determined the outage's duration. `null` for a system
-    /// without a flight recorder.
+    /// The chain of server events that determined the outage's duration. `null` if the system's
+    /// servers do not record such events.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
 }
@@ -269,12 +272,12 @@ pub struct OffendingOf {
     pub record: Offending,
 }
 
-/// Something that this run does not cover.
+/// A caveat in the report: a scenario or system that the run did not test, and why.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NotShown {
     /// The scenario or system that is not covered.
     pub what: String,
-    /// Why it is not covered.
+    /// Why the run did not test this scenario or system.
     pub why: String,
 }
 

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use super::data::SystemReport;
 
-/// A condition that is not the same for all systems.
+/// A test condition, such as the replication factor, that differs between the compared systems.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// The condition's display name, such as `Replication factor`.
     pub condition: String,
-    /// Its value for each system, in order. `null` if it is not set or not known.
+    /// The test condition's value for each system, in order. `null` if it is not set or not known.
     pub values: Vec<Option<String>>,
 }
 

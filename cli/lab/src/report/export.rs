@@ -101,7 +101,7 @@ pub(super) fn junit(parts: &[Part<'_>]) -> String {
 
 pub(super) fn junit_document(suites: Markup) -> String {
     let document = html! { testsuites name="janus lab" { (suites) } };
-    // XML cannot represent most control characters, not even as entities.
+    // Replace control characters, most of which XML cannot represent even as entities.
     let document = document.into_string().replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}");
     format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", text::escape_lines(&document))
 }

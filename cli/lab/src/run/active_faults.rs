@@ -8,7 +8,7 @@ use cluster::ServerId;
 use crate::experiment::{Act, Disk};
 use crate::system::{Signal, first_signal};
 
-/// The state in which the faults keep a process.
+/// The state that a server process must be in, given all active faults that target it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Process {
     Running,
@@ -26,7 +26,7 @@ impl Process {
     }
 }
 
-/// The action and the targets of each fault that has a duration, by its number in the repeat.
+/// The faults currently in effect: each one's action and target servers, keyed by injection order.
 #[derive(Debug, Default)]
 pub(super) struct ActiveFaults(BTreeMap<usize, (Act, Vec<ServerId>)>);
 

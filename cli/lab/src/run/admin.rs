@@ -30,16 +30,19 @@ pub(super) struct Requests {
     asking: JoinSet<()>,
 }
 
-/// The combined result of all requests.
+/// The results of the periodic topic config changes: their longest stall, latencies and lost
+/// updates.
 #[derive(Debug)]
 pub(super) struct Answers {
-    /// The longest interval without a successful request since the last `mark`.
+    /// The longest interval without a successful admin request since the last [`Requests::mark`].
     pub silence: Option<Silence>,
-    /// The number of acknowledged changes that the cluster lost. `None` if it could not be checked.
+    /// The number of acknowledged topic config changes that the cluster lost. `None` if that could
+    /// not be checked.
     pub changes_lost: Option<u64>,
     /// A message with the config's final value and its last acknowledged value.
     pub evidence: String,
-    /// The start and end of each change. A failed one ends when a later one succeeds.
+    /// The start and end time of each topic config change. A failed change counts as lasting until
+    /// a later one succeeds.
     pub spans_us: Vec<(u64, u64)>,
 }
 
@@ -58,7 +61,8 @@ struct Write {
 fn lost(writes: &[Write], now: Option<u64>) -> Option<u64> {
     let now = now?;
     let found = writes.iter().find(|write| write.value == now);
-    // A value that matches no write is the initial one.
+    // Find when the config's current value was acknowledged. If no write set it, it is the initial
+    // value, so use time 0.
     let over_us = found.map_or(Some(0), |found| found.accepted_us);
     let Some(over_us) = over_us else { return Some(0) };
     let later = |write: &&Write| write.accepted_us.is_some() && write.begin_us > over_us;
@@ -73,8 +77,9 @@ impl Requests {
         clock: RunClock,
         topology: &Topology,
     ) -> Self {
-        // A Kafka broker forwards one request at a time, and each takes at least two round trips.
-        // At a higher rate, its queue would grow until the cluster seemed to have no controller.
+        // Send less often on high-latency links. A Kafka broker forwards one admin request at a
+        // time, each taking at least two round trips, so its queue would otherwise grow until the
+        // cluster seemed to have no controller.
         let interval_us = INTERVAL_US.max(8 * topology.latency_max().as_micros() as u64);
         let gaps = Arc::new(Mutex::new(Gaps::new(1)));
         let writes = Arc::<Mutex<Vec<Write>>>::default();
@@ -94,12 +99,14 @@ impl Requests {
         self.gaps.clone()
     }
 
-    /// Whether a request has succeeded since the last `mark`.
+    /// Whether an admin request has succeeded since [`Self::mark`] began the current measurement
+    /// interval.
     pub(super) fn answered(&self) -> bool {
         lock(&self.gaps).all_answered()
     }
 
-    /// Stops sending requests, and compares the current value with the acknowledged writes.
+    /// Stops altering the topic config, and reads it back to check that no acknowledged change was
+    /// lost.
     pub(super) async fn end(mut self) -> Answers {
         self.asking.shutdown().await;
         let gaps = std::mem::replace(&mut *lock(&self.gaps), Gaps::new(1));
@@ -115,8 +122,8 @@ impl Requests {
         let spans_us = spans_us.collect();
         let mut changes_lost = None;
         let mut found_value = 0;
-        // The last change may take a moment to reach a broker. If no broker responds, the cluster
-        // is unhealthy, which is reported separately.
+        // Poll the config, because the last change may take a moment to reach a broker. Ignore
+        // request errors: an unhealthy cluster is reported separately.
         let found = async {
             loop {
                 if let Ok(now) = value(&self.bootstrap, &self.topic).await {

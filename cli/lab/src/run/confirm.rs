@@ -1,8 +1,9 @@
 //! Confirms over the network that a kill, a shutdown or a pause took effect.
 //!
 //! A successful command proves nothing: it may have hit a wrapper script or another container. So
-//! the target must be silent until the fault ends, and the other brokers of a described cluster
-//! must not. Whether a connection survives the fault tells a pause from an exit.
+//! the target must stay unresponsive until the fault ends, and the other brokers of an external
+//! cluster must keep responding. An open connection survives a pause but not an exit, which tells
+//! the two apart.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +34,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a server is probed.
+/// When to stop probing a fault's target: once it stops responding, or when the fault ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Until {
     Silent,
@@ -145,8 +146,8 @@ impl Endpoints {
 pub(super) struct Connections(Vec<(ServerId, Connection)>);
 
 impl Connections {
-    /// Call this after the brokers are restarted or resumed. Returns a message if a pause closed a
-    /// connection, or a kill or shutdown left one open.
+    /// Checks that the connections opened before the fault survived a pause, or were closed by a
+    /// kill or shutdown. Returns a message otherwise. Call it after the brokers are back.
     pub(super) async fn check(self, is_pause: bool) -> Option<String> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         for (server, mut connection) in self.0 {
@@ -189,7 +190,8 @@ impl Watch {
     }
 }
 
-/// Whether a connection fails during the fault, or the server is silent when the fault is `over`.
+/// Probes a fault's target. Returns true if a connection to it fails, or if a probe is still
+/// unanswered when the fault ends.
 async fn stops_responding(
     server: ServerId,
     address: &Bootstrap,
@@ -202,8 +204,8 @@ async fn stops_responding(
             let ended = async { drop(over.wait_for(|over| *over).await) };
             let waited = sleep(if has_responded { LATE_SILENCE } else { SILENCE });
             if own_process && !has_responded {
-                // The signal is known to be delivered, so a short fault need not be extended for
-                // the probe.
+                // Stop waiting as soon as the fault ends. The lab signalled this process directly,
+                // so it need not extend a short fault to confirm the effect.
                 tokio::select! { () = ended => {}, () = waited => {} }
             } else {
                 tokio::join!(ended, waited);

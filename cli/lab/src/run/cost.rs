@@ -26,7 +26,8 @@ struct Usage {
 struct Seen {
     /// The first and the last sample of every process, by its pid.
     processes: BTreeMap<i32, (Role, Usage, Usage)>,
-    /// The highest resident bytes of all servers, and the ensemble's part of them.
+    /// The peak total resident memory of all servers, and how much of it the ZooKeeper servers
+    /// used.
     peak_bytes: (u64, u64),
     /// Whether some server's process could not be sampled, which makes the totals too low.
     incomplete: bool,
@@ -121,7 +122,7 @@ fn look(system: &dyn System, seen: &Mutex<Seen>, first: bool) {
     seen.add(&samples, first);
 }
 
-/// Returns `None` if the process has exited.
+/// Samples a process's resource usage. Returns `None` if the process has exited.
 fn usage(pid: i32) -> Option<Usage> {
     Some(Usage {
         cpu_ticks: cluster::cpu_ticks(pid)?,

@@ -33,7 +33,7 @@ pub struct Cycle {
     /// Identifies the build of the servers. Empty for systems other than Janus.
     #[serde(default)]
     pub build: String,
-    /// The verdict, derived from the fields below.
+    /// Whether this repetition of the experiment passed, failed or was inconclusive.
     pub verdict: Judgement,
     /// Why the repeat did not pass.
     pub reasons: Vec<String>,
@@ -45,7 +45,7 @@ pub struct Cycle {
     pub checks: Checks,
     /// The stalls that clients observed.
     pub gaps: Gaps,
-    /// The part of the client's stall that preceded the fault.
+    /// How long the client had already been stalled when the fault was injected.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
     pub phases_ms: Phases,
@@ -71,8 +71,8 @@ pub struct Cycle {
     /// The server counts and topic configuration that the cluster reported.
     #[serde(default)]
     pub setup: Setup,
-    /// The duration of the stall that the fault caused, for the operations that the experiment
-    /// measures.
+    /// How long the fault stalled the operations that the experiment measures: writes, reads or
+    /// admin requests.
     #[serde(default)]
     pub outage_ms: Option<f64>,
     /// How often a broker that had not failed lost its leadership.
@@ -87,11 +87,11 @@ pub struct Cycle {
     /// The effective faults, timeouts and settings. Earlier releases did not record them.
     #[serde(default)]
     pub conditions: Option<Conditions>,
-    /// The chain of server events that determined the outage's duration. `null` for a system
-    /// without a flight recorder.
+    /// The chain of server events that determined the outage's duration. `null` if the system's
+    /// servers do not record such events.
     #[serde(default)]
     pub critical_path: Option<CriticalPath>,
-    /// What each server did over time.
+    /// Each server's timeline of events, which the HTML report plays back.
     #[serde(default)]
     pub replay: Option<Replay>,
     /// Latency percentiles during the faults.
@@ -105,7 +105,7 @@ pub struct Cycle {
 /// The consumer group's stall, rebalances and redeliveries in one repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Group {
-    /// The longest time in which no member received a new record of a partition.
+    /// The longest time in which the consumer group received no new record from a partition.
     pub gap_ms: f64,
     /// Rebalances after the warm-up.
     pub rebalances: u64,
@@ -145,8 +145,8 @@ impl Cycle {
     }
 }
 
-/// Names of numeric fields without complete evidence. Such a field is only a lower bound, and a 0
-/// in it does not mean that nothing happened.
+/// The names of the result fields that could not be fully measured. Such a field is only a lower
+/// bound, even if it is 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Unobserved(pub BTreeSet<String>);
@@ -161,7 +161,7 @@ impl Unobserved {
         Self(all.flat_map(|it| it.0.iter().cloned()).collect())
     }
 
-    /// The value of a field, if it was observed.
+    /// Returns `value` if the result field `name` was fully measured, and `None` otherwise.
     pub fn known<T>(&self, name: &str, value: T) -> Option<T> {
         (!self.0.contains(name)).then_some(value)
     }
@@ -296,22 +296,23 @@ pub struct Timeline {
 /// Individual acknowledgements in a short window around the fault.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CloseUp {
-    /// The start of the window; negative if it is before the fault.
+    /// The start of the acknowledgement chart, relative to the fault. Negative means before the
+    /// fault.
     pub from_ms: f64,
-    /// The end of the window.
+    /// The end of the acknowledgement chart, relative to the fault.
     pub to_ms: f64,
-    /// A subset of the partitions that includes those with the longest gaps.
+    /// The acknowledgement times of the partitions with the longest write stalls.
     pub partitions: Vec<Acks>,
 }
 
 /// One partition's acknowledgements around the fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Acks {
-    /// The partition.
+    /// The partition index.
     pub id: i32,
     /// Whether a fault targeted the partition's leader.
     pub led: bool,
-    /// The acknowledgement times.
+    /// When the partition acknowledged records, in milliseconds relative to the fault.
     pub acks_ms: Vec<f64>,
 }
 
@@ -319,11 +320,13 @@ pub struct Acks {
 /// history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judge {
-    /// The removed record, if there was one to remove.
+    /// The record that the checker's self-test removed to simulate a loss. `None` if there was none
+    /// to remove.
     pub removed: Option<RecordPosition>,
-    /// The records that the checker reported as lost only after the removal.
+    /// The records that the checker newly reported as lost after its self-test removed one.
     pub reported: Vec<RecordPosition>,
-    /// Whether the checker reported exactly the removed record.
+    /// Whether the checker passed its self-test, by reporting exactly the deliberately removed
+    /// record as lost.
     pub noticed: bool,
 }
 
@@ -338,13 +341,13 @@ pub struct RecordPosition {
 /// The total resource usage of all servers in a repeat.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cost {
-    /// CPU time.
+    /// The CPU time that all servers used.
     pub cpu_s: f64,
     /// Peak resident memory.
     pub memory_mb: f64,
-    /// Data written to disk.
+    /// The data that all servers wrote to disk.
     pub written_mb: f64,
-    /// The duration of the measurement.
+    /// How long the servers' resource usage was measured.
     pub seconds: f64,
     /// The ZooKeeper servers' share of the totals, if any ran.
     #[serde(default)]
@@ -354,11 +357,11 @@ pub struct Cost {
 /// The resource usage of a subset of the servers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Share {
-    /// CPU time.
+    /// The CPU time that this subset of the servers used.
     pub cpu_s: f64,
-    /// Resident memory when that of the whole cluster was at its highest.
+    /// The resident memory of these servers when the whole cluster's memory usage peaked.
     pub memory_mb: f64,
-    /// Data written to disk.
+    /// The data that this subset of the servers wrote to disk.
     pub written_mb: f64,
 }
 
@@ -368,7 +371,7 @@ pub struct Offending {
     /// The kind of violation: `lost`.
     pub kind: String,
     pub partition: i32,
-    /// The offset in the acknowledgement.
+    /// The offset that the broker acknowledged for the lost record.
     pub offset: Option<i64>,
     pub value: u64,
     /// When the lost record was acknowledged, in seconds since the first fault.
@@ -381,14 +384,14 @@ pub struct Offending {
     pub now: Option<u64>,
 }
 
-/// A cluster event.
+/// An entry in the report's event list, such as a fault or a leader change.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Event {
     /// The time of the event.
     pub at_s: f64,
-    /// A description, without a final period.
+    /// The event's description for the report, without a final period.
     pub text: String,
-    /// Whether the event is a violation.
+    /// Whether the event violates a guarantee that the experiment checks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bad: bool,
 }

@@ -14,7 +14,7 @@ use crate::system::System;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The elections of one repeat.
+/// The controller and ZooKeeper leader elections during one repetition of an experiment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elections {
     /// How far the controller epoch rose. `null` if the system does not report it, or the mode was
@@ -22,8 +22,9 @@ pub struct Elections {
     pub controller: Option<u64>,
     /// The leaders of the ensemble, in the order in which they were seen.
     pub zookeeper_leaders: Vec<i32>,
-    /// The number of controller and ZooKeeper leader elections. `null` if a non-transient fault
-    /// targeted a controller or a ZooKeeper server.
+    /// The number of controller and ZooKeeper leader elections that no fault justified. `null` if a
+    /// non-transient fault targeted a controller or a ZooKeeper server, so that elections were
+    /// expected.
     pub needless: Option<u64>,
 }
 

@@ -16,7 +16,7 @@ use crate::experiment::Measure;
 pub struct CriticalPath {
     /// The partition whose outage this is. `null` for admin requests.
     pub partition: Option<i32>,
-    /// The total duration of each phase.
+    /// The total time that the outage spent in each failover phase.
     pub phases_ms: BTreeMap<Phase, f64>,
     /// The steps in chronological order.
     pub steps: Path,
@@ -64,7 +64,7 @@ impl CriticalPath {
         self
     }
 
-    /// The total duration of one phase.
+    /// The total time that the outage spent in `phase`, such as failure detection.
     pub fn ms(&self, phase: Phase) -> f64 {
         ms(self.steps.us(phase))
     }
@@ -75,7 +75,8 @@ impl CriticalPath {
         self.steps.of(required).next().is_some()
     }
 
-    /// Reduces the path to the seven fields of `Phases`. `first_ack` gets all remaining time.
+    /// Sums the outage's steps by failover phase. Time in phases that `Phases` has no field for
+    /// goes to `first_ack`.
     pub(super) fn summary(&self) -> Phases {
         if !self.is_failover() {
             return Phases::default();

@@ -75,7 +75,8 @@ impl Folder {
             }
             let mut known: RunOptions = read_json(&run)?;
             if known.partitions == 0 {
-                // Earlier versions did not store the partition count.
+                // Assume that the partition count matches, because earlier releases did not store
+                // it.
                 known.partitions = options.partitions;
             }
             let same = text::read(&experiment).is_ok_and(|it| same_settings(&it, text));
@@ -112,7 +113,7 @@ impl Folder {
         Ok(folder)
     }
 
-    /// The timeouts with which the run in a directory began, if there is one.
+    /// The timeout preset of the run saved in the directory `path`, if there is such a run.
     pub fn saved_timeouts(path: &Path) -> Option<Timeouts> {
         read_json::<RunOptions>(&path.join("run.json")).ok().map(|it| it.timeouts)
     }
@@ -122,7 +123,8 @@ impl Folder {
         Self { path: path.to_owned() }
     }
 
-    /// Saves the definition of each system, after checking it against that of the saved results.
+    /// Saves the definition of each system under test in `systems.json`. Fails if the directory
+    /// already has results for a system from a different definition.
     pub(super) fn register(&self, systems: &[(&dyn System, Value)]) -> Result<()> {
         let path = self.path.join("systems.json");
         let mut known: BTreeMap<String, Value> =

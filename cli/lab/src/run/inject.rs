@@ -51,7 +51,8 @@ pub(super) struct Injected {
     /// The servers whose pause ended with this fault, and when.
     pub resumed: Vec<(ServerId, u64)>,
     pub until_us: Option<u64>,
-    /// The servers that no other fault affected when this one ended.
+    /// The fault's targets that returned to normal when it ended, because no other fault affected
+    /// them.
     pub restored: Vec<ServerId>,
     /// The partitions that the targets led when the fault was injected.
     pub led: BTreeSet<i32>,
@@ -70,13 +71,13 @@ pub(super) struct Injected {
 pub(super) enum Notice<'a> {
     /// A fault is about to be injected.
     Begins { what: &'a str, transient: bool },
-    /// A non-transient fault is fully applied. Sent once per such fault.
+    /// A fault has taken full effect. Not sent for transient faults, which should cause no outage.
     Applied,
     /// A fault has ended. The text describes the result.
     Ended(&'a str),
 }
 
-/// An action on the timeline.
+/// A scheduled action of the fault injector: inject a fault, or end one.
 enum Step {
     Break(usize),
     Restore { fault: usize, injected: usize },
@@ -97,9 +98,11 @@ pub(super) struct Injector<'a> {
     endpoints: Endpoints,
     /// The faults currently in effect, shared with background tasks such as a rolling restart.
     active: Arc<Mutex<ActiveFaults>>,
-    /// The faults, by number, during which a server accessed its faulty disk.
+    /// Pairs of fault number and server, for each server that accessed its disk during that disk
+    /// fault.
     disk_accesses: BTreeSet<(usize, ServerId)>,
-    /// By fault number, how many skewed clock reads the targets had made before the fault.
+    /// For each clock fault, its targets' count of skewed clock reads at injection. If the count
+    /// does not grow, the fault had no effect.
     clock_readings: BTreeMap<usize, u64>,
 }
 
@@ -155,7 +158,8 @@ impl<'a> Injector<'a> {
             (faults[*index].during.is_some(), *index)
         });
         let mut done: Vec<Injected> = Vec::new();
-        // Dropping the set cancels the background faults.
+        // Tasks for the faults that run in the background, such as a rolling restart. Dropping the
+        // set cancels them.
         let mut beside: JoinSet<(usize, u64, Result<Completed>)> = JoinSet::new();
         let (mut watches, mut connections) = (BTreeMap::new(), BTreeMap::new());
         while let Some(next) = (0..steps.len()).min_by_key(|index| steps[*index].0) {
@@ -224,7 +228,8 @@ impl<'a> Injector<'a> {
                         notify(Notice::Applied);
                     }
                     let is_pause = fault.act == Act::Pause;
-                    // Skip the connection check if a later fault may have killed the paused broker.
+                    // Do not expect a paused broker's connections to survive if a later fault may
+                    // have killed that broker.
                     let opened = connections.remove(&injected);
                     let opened = opened.filter(|_| !is_pause || !is_hit_again(&done[injected..]));
                     let (number, injected) = (injected, &mut done[injected]);
@@ -389,8 +394,9 @@ impl<'a> Injector<'a> {
                 self.set_disks(&injected.servers)?;
                 let mut idle = injected.servers.clone();
                 idle.retain(|id| !self.disk_accesses.contains(&(number, *id)));
-                // The disk fault counts as ineffective if no target wrote, or a targeted broker did
-                // not. Controllers and ZooKeeper servers may be idle.
+                // Mark the disk fault as ineffective unless at least one target, and every targeted
+                // broker, wrote to disk. Controllers and ZooKeeper servers may have nothing to
+                // write.
                 if idle == injected.servers || idle.iter().any(|id| id.role == Role::Broker) {
                     let why = format!("nothing was written to the disk of {}", names(&idle));
                     injected.without_effect.get_or_insert(why);
@@ -535,7 +541,8 @@ impl<'a> Injector<'a> {
     }
 }
 
-/// Signals a process. Another fault may already have stopped it.
+/// Signals a server. Ignores a failure if the server is not running, because another fault may have
+/// stopped it.
 async fn send(system: &dyn System, server: ServerId, signal: Signal) -> Result<()> {
     let sent = system.signal(server, signal).await;
     let runs = system.servers()?.iter().any(|(id, pid)| *id == server && pid.is_some());

@@ -11,11 +11,11 @@ pub struct Invocation {
     pub mode: String,
     /// The systems to compare with Janus (`--beside`).
     pub beside: Vec<String>,
-    /// All other arguments, except `--only`.
+    /// The arguments of `janus lab run` that have no field of their own in this struct.
     pub options: Vec<String>,
     /// The number of the single repeat to run (`--only`).
     pub only: Option<u32>,
-    /// The command after `--`.
+    /// The command line of the user's application, given after `--`.
     #[serde(default)]
     pub application: Vec<String>,
 }

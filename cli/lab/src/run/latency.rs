@@ -10,7 +10,7 @@ use super::measures::ms;
 use crate::experiment::Topology;
 use crate::system::System;
 
-/// The latencies of one repeat.
+/// The write, admin request and network latencies of one repetition of an experiment.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latencies {
     /// The time from a record's scheduled send until its acknowledgement.
@@ -25,7 +25,7 @@ pub struct Latencies {
 /// The round trip between two servers, outside the faults.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RoundTrip {
-    /// The two servers.
+    /// The names of the two servers whose round-trip time was measured.
     pub between: [String; 2],
     /// The round-trip time that the topology specifies.
     pub configured_ms: f64,

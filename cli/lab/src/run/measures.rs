@@ -1,4 +1,5 @@
-//! Derives a report's gaps and time series from the acknowledgements.
+//! Derives the report's stall durations, throughput and latency from the producers'
+//! acknowledgements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +83,8 @@ pub(super) fn timeline(acks: &[Acknowledgement], fault_us: u64) -> Timeline {
     }
 }
 
-/// Individual acknowledgements from shortly before the fault until shortly after the gap.
+/// Collects acknowledgement times for a chart, from shortly before the fault until shortly after
+/// the write stall.
 pub(super) fn close_up(
     acks: &[Acknowledgement],
     fault_us: u64,

@@ -95,7 +95,7 @@ impl Said {
             let stall = earlier().rfind(|hit| *at_us <= hit.until_us.saturating_add(NOTICE_US));
             match stall {
                 Some(stall) => failovers.insert((*old, stall.at_us)),
-                // A preferred leader election is not a failover.
+                // Do not count a move back to the preferred leader as a failover.
                 None if self.preferred.get(partition) == Some(new) => continue,
                 None => failovers.insert((*old, at_us / NOTICE_US)),
             };
@@ -127,7 +127,7 @@ impl MetadataWatcher {
             let said = said.clone();
             asking.spawn(async move {
                 loop {
-                    // If the broker is down or hangs, the next poll retries.
+                    // Ignore errors: if the broker is down or hangs, the next poll retries.
                     let _ = ask_for_leaders(&broker, &topic, clock, &said).await;
                     tokio::time::sleep(LEADERS_INTERVAL).await;
                 }
@@ -161,7 +161,8 @@ async fn ask_for_leaders(
         let metadata = connection.call(&request).await?;
         let now_us = clock.now_us();
         for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
-            // Old brokers do not report a leader epoch.
+            // Skip partitions without a leader or a leader epoch. Old brokers do not report the
+            // epoch.
             if partition.leader_id >= 0 && partition.leader_epoch >= 0 {
                 let (number, epoch) = (partition.partition_index, partition.leader_epoch);
                 let mut said = lock(said);

@@ -68,11 +68,11 @@ pub use latency::{Latencies, RoundTrip};
 pub use replay::Replay;
 pub use setup::{DURABILITY_KEYS, Setup};
 
-/// The definition of a run.
+/// What to run: the experiment, the systems under test, the repetitions and the output directory.
 pub struct Plan {
     pub experiment: Experiment,
-    /// The systems under test. Janus's modes alternate between repeats; each other system runs
-    /// alone.
+    /// The systems under test. Janus's raft and ZooKeeper modes alternate; any other system runs
+    /// all its repetitions in a row.
     pub systems: Vec<Arc<dyn System>>,
     /// The repeat numbers, starting at 1.
     pub repeats: Vec<u32>,
@@ -80,8 +80,8 @@ pub struct Plan {
     pub folder: Folder,
     /// Whether the limits apply only to Janus. Other systems are then measured for comparison.
     pub limits_only_janus: bool,
-    /// Whether the other systems still run if one does not support the experiment. The verdict is
-    /// unknown either way.
+    /// Whether to skip a system that does not support the experiment and still run the others. The
+    /// run's verdict is unknown whether or not they run.
     pub runs_partially: bool,
     /// The command that reproduces the run.
     pub invocation: Invocation,
@@ -125,7 +125,7 @@ pub enum Moment<'a> {
         system: &'a str,
         /// The repeat number, starting at 1.
         repeat: u32,
-        /// The message.
+        /// The progress message to show to the user.
         what: &'a str,
     },
     /// A repeat has finished.

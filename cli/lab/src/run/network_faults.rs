@@ -1,5 +1,4 @@
-//! The network faults that are in effect. The state of a link follows from all faults that include
-//! it.
+//! Tracks the active network faults. If several affect the same link, their effects are combined.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +15,7 @@ pub(super) enum Node {
     Application,
 }
 
-/// A sender and a receiver.
+/// A one-way network link, as (sender, receiver).
 type Link = (Node, Node);
 
 struct Active {

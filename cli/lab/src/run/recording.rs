@@ -24,9 +24,11 @@ const READ_INTERVAL: Duration = Duration::from_millis(50);
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
-/// The maximum number of events kept per process. Events of normal operation may fill half of it.
+/// The maximum number of events kept per server process. Routine events are dropped once half of
+/// this limit is reached.
 const EVENTS_MAX: usize = 100_000;
-/// Beyond this many samples of one process, every second one is dropped.
+/// The maximum number of replica state samples kept per server process. At the limit, every second
+/// sample is dropped.
 const SAMPLES_MAX: usize = 4096;
 
 /// The servers' recorded events. Times are in microseconds since the run started.
@@ -35,7 +37,7 @@ pub(super) struct Recording {
     /// The events of all servers, in chronological order.
     pub events: Vec<Recorded>,
     pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
-    /// Whether events are known to be missing.
+    /// Whether some server events were dropped because a buffer was full.
     pub overflowed: bool,
 }
 
@@ -58,8 +60,8 @@ impl Recording {
 /// The flight recorder data read from one server process.
 #[derive(Debug)]
 struct Process {
-    /// The earliest and latest possible start of the process, on the lab's clock. Each read narrows
-    /// the range, so wall clocks do not matter.
+    /// The earliest and latest possible start of the server process, on the lab's clock. Each poll
+    /// of the server narrows the range, so event times can be aligned without wall clocks.
     started_us: (i64, i64),
     entries: Vec<Entry>,
     samples: Vec<(u64, Vec<ReplicaSample>)>,

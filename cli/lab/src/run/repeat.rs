@@ -40,15 +40,17 @@ use history::{FinalRead, History, Judgement};
 
 /// How long a cluster may take to be healthy before the first fault and after the last one.
 pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Added to the health timeout for each idle partition.
+/// The extra time that a cluster gets to become healthy for each of `cluster.idle_partitions`.
 const HEALTH_TIMEOUT_PER_PARTITION: Duration = Duration::from_millis(2);
-/// The health timeout after a fault hit the wrong broker, which the lab does not restart.
+/// The wait for a healthy cluster after a fault hit the wrong broker. It is short, because the lab
+/// does not restart that broker.
 const BYSTANDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long clients may take to drain their backlog.
 const FLOW_TIMEOUT: Duration = Duration::from_secs(30);
-/// The load has caught up when its backlog is below this.
+/// The producers have caught up when their oldest unacknowledged record is younger than this.
 const FLOWING_MS: u64 = 100;
-/// The additional time after a fault that reports cover.
+/// How long the workload keeps running after it has recovered, so that reports also cover that
+/// time.
 const AFTERWARDS: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The maximum number of examples kept for each kind of anomaly.
@@ -76,7 +78,7 @@ struct Evidence {
     admin: Answers,
     said: Said,
     recording: Option<Recording>,
-    /// When the observation ended.
+    /// When the measurement of client stalls ended, in microseconds since the run started.
     end_us: u64,
     cost: Cost,
     /// Descriptions of where replicas diverge.
@@ -199,8 +201,8 @@ impl Repeat<'_> {
         let misdirected = faults.iter().any(|fault| fault.bystander.is_some());
         let limit = if misdirected { BYSTANDER_TIMEOUT } else { self.health_timeout() };
         let complete = wait_until_healthy(system, limit).await.map(|()| restored.elapsed());
-        // Only a healthy cluster proves that the topic is gone; an unhealthy one may still recover
-        // it.
+        // Check whether the faults destroyed the test topic. Do so only on a healthy cluster,
+        // because an unhealthy one may still recover the topic.
         let is_gone = complete.is_ok() && topics::is_gone(system, topic).await;
         let deadline = Instant::now() + FLOW_TIMEOUT;
         let flows = || {
@@ -383,7 +385,8 @@ impl Repeat<'_> {
         let outage = outage.map(|(_, it)| it);
         let before_us =
             outage.map_or(0, |it| origin_us(faults, it).min(it.to_us).saturating_sub(it.from_us));
-        // The acknowledgement chart shows the fault's outage, even if a later stall was longer.
+        // End the acknowledgement chart after the stall that the fault caused, even if a later
+        // stall was longer.
         let writes_resumed = outage.filter(|_| self.experiment.measure == Measure::Writes);
         let writes_resumed_us = writes_resumed.or(write).map_or(fault_us, |it| it.to_us);
         let acks = &load.acknowledgements;
@@ -463,7 +466,8 @@ impl Repeat<'_> {
     }
 }
 
-/// The findings of all checkers.
+/// Lists each kind of violation found in records, replicas, committed offsets or metadata, with its
+/// count and examples.
 fn anomalies(evidence: &Evidence, checks: &Checks) -> Vec<Anomaly> {
     let Evidence { load, said, admin, replicas_differ, .. } = evidence;
     let of_records =
@@ -484,8 +488,8 @@ fn anomalies(evidence: &Evidence, checks: &Checks) -> Vec<Anomaly> {
         .collect()
 }
 
-/// The start time for an outage's failover phases: the injection of the fault nearest to the
-/// outage's start, or of the first fault scheduled together with that one.
+/// The time from which an outage's failover phases are measured: the injection of the fault nearest
+/// to the outage's start. Among faults scheduled together, the first counts.
 fn origin_us(faults: &[Injected], outage: Silence) -> u64 {
     let before = faults.iter().filter(|it| !it.transient && it.at_us <= outage.to_us);
     match before.clone().min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {

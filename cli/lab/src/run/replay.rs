@@ -15,8 +15,8 @@ use super::recording::Recording;
 const LEAD_IN_US: u64 = 1_000_000;
 /// The maximum number of events per timeline. Those nearest to the outage are kept.
 const EVENTS_MAX: usize = 60;
-/// The approximate number of replica samples and heartbeats kept per server, both during and
-/// outside the outage.
+/// The approximate number of replica states or heartbeats that a server's timeline keeps around the
+/// outage. The same number applies to the rest of the run.
 const SAMPLES: u64 = 40;
 /// An event that repeats within this time is shown once.
 const REPETITION_MS: f64 = 1000.0;
@@ -27,13 +27,14 @@ const REPETITION_MS: f64 = 1000.0;
 pub struct Replay {
     /// The partition whose replicas are shown.
     pub partition: i32,
-    /// The start and the end of the replay.
+    /// The start and end of the server timelines, in milliseconds since the fault.
     pub span_ms: (f64, f64),
-    /// When the outage ended.
+    /// When the outage ended, in milliseconds since the fault.
     pub outage_ms: f64,
     /// The timelines, keyed by a name such as `broker 1` or `client`.
     pub lanes: BTreeMap<String, Lane>,
-    /// Whether events are left out or were lost.
+    /// Whether the timelines lack some server events, because they were truncated or events were
+    /// lost.
     pub is_partial: bool,
 }
 
@@ -46,7 +47,8 @@ pub struct Lane {
     pub events: Vec<(f64, String)>,
     /// Some of the times at which a controller received this broker's heartbeat.
     pub heartbeats: Vec<f64>,
-    /// The time, whether the replica leads, its leader epoch, log end offset and high watermark.
+    /// Samples of this broker's replica: (time, is leader, leader epoch, log end offset, high
+    /// watermark).
     pub replica: Vec<(f64, bool, i32, i64, i64)>,
 }
 

@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The size of a batch's base offset and length fields. The batch length excludes both.
 const BATCH_PREFIX_BYTES: usize = 12;
 
-/// The part of the logs that must be equal.
+/// The offset range in which a partition's replicas must be identical.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Range {
     Whole,

@@ -40,7 +40,7 @@ impl Setup {
             setup.zookeepers = status.zookeeper.and_then(|it| known(it.servers.len()));
             setup.cluster_partitions = status.partitions;
         }
-        // If a request fails, its fields stay unknown.
+        // Ignore errors: the fields that could not be read stay unknown in the report.
         let _ = setup.read_topic(system, topic, keys).await;
         setup
     }

@@ -1,5 +1,5 @@
-//! Runs the user's application behind the proxy, and keeps its process in the state that the faults
-//! require.
+//! Runs the user's application behind the recording proxy, and kills, pauses or restarts it as
+//! faults begin and end.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub(super) struct Supervisor {
 #[derive(Default)]
 struct State {
     process: Option<Process>,
-    /// The signals of the active faults, by their number.
+    /// The signal that each active fault sent to the application, keyed by fault number.
     faults: BTreeMap<usize, Signal>,
 }
 
@@ -65,7 +65,7 @@ impl Supervisor {
         &self.proxy
     }
 
-    /// The status, if the application has exited without a signal from the lab.
+    /// The application's exit status, if it exited without a signal from the lab.
     pub(super) fn exit_status(&self) -> Option<ExitStatus> {
         lock(&self.state).process.as_mut()?.exit_status()
     }
@@ -88,8 +88,8 @@ impl Supervisor {
         }
     }
 
-    /// Verifies that the application's connections close. Signals do not reach a process that a
-    /// daemon has started, as in a container.
+    /// Confirms that the signalled application exited, by waiting for its connections to close. The
+    /// signal misses a process that a daemon started, as in a container.
     async fn confirm_exit(&self) {
         let closed = async {
             while self.proxy.has_connections() {

@@ -1,8 +1,8 @@
-//! Tracks the progress of a live mode switch in the controllers' logs.
+//! Follows a live switch between ZooKeeper mode and raft mode in the controllers' logs.
 //!
-//! A freeze lasts about 50 ms, which is too short to query the controllers for the step and then
-//! find the server to kill. So the logs are polled every millisecond, and the server is chosen in
-//! advance.
+//! A fault may have to hit during the switch's metadata freeze. That lasts about 50 ms, too short
+//! to query the controllers and then find the server to kill. So the logs are polled every
+//! millisecond, and the server is chosen in advance.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -26,7 +26,7 @@ const WORDS: &str = "Switch to generation ";
 /// A switch between ZooKeeper mode and raft mode that is in progress.
 #[derive(Debug)]
 pub(super) struct Switch {
-    /// Kills the command that is waiting for the switch.
+    /// Kills the `janus mode switch` process that is waiting for the switch to complete.
     pub kill_command: Option<oneshot::Sender<()>>,
     /// The active controller before the switch.
     old: ServerId,

@@ -32,7 +32,8 @@ pub(super) struct Targets<'a> {
 }
 
 impl Targets<'_> {
-    /// Resolves all targets in order, except those that are known only during a mode switch.
+    /// Resolves fault targets, such as `leader 0`, to servers. Skips targets that exist only during
+    /// a switch between ZooKeeper mode and raft mode.
     pub(super) async fn all(
         &self,
         whom: &[FaultTarget],
@@ -110,7 +111,8 @@ impl Targets<'_> {
                 return Ok(vec![ServerId::broker(leader)]);
             }
             FaultTarget::Majority => {
-                // Ignore an ensemble that the cluster no longer uses.
+                // Target ZooKeeper only if it is still the cluster's metadata store, and otherwise
+                // the controllers.
                 let ensemble = match self.system.needs_ensemble() {
                     true => self.system.ensemble_leader().await?,
                     false => None,

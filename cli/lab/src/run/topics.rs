@@ -57,8 +57,8 @@ impl Topics {
         numbers.map(|number| format!("lab--idle-{:08x}-{number:04}", self.run)).collect()
     }
 
-    /// Creates the idle topics that are missing. Moves the leadership of the others back to the
-    /// preferred replicas, because a broker that an earlier repeat has killed leads nothing.
+    /// Creates the topics without traffic that make the cluster large. If one exists already,
+    /// elects its preferred leaders, because a broker that was killed earlier leads nothing.
     pub(super) async fn prepare_idle(&self, system: &dyn System) -> Result<()> {
         let mut left = self.idle_partitions;
         for name in self.idle() {

@@ -8,7 +8,8 @@ use super::latency::Latencies;
 use crate::experiment::{Guarantee, Limits};
 use history::{Judgement, Verdict};
 
-/// The inputs of the verdict.
+/// The check results, measurements and limits that decide whether one repetition of an experiment
+/// passes.
 pub(super) struct Weighing<'a> {
     pub verdict: &'a Verdict,
     pub anomalies: &'a [Anomaly],

@@ -72,7 +72,7 @@ struct File {
     pid: Option<String>,
 }
 
-/// The file that describes a cluster.
+/// The TOML file with an external cluster's addresses and the shell commands that control it.
 #[derive(Debug, Clone)]
 pub struct Description {
     /// The absolute path of the file.
@@ -101,7 +101,8 @@ pub struct Described {
 }
 
 impl Described {
-    /// Reads the description. `credentials` apply unless it names its own.
+    /// Reads the TOML file that describes an external cluster. Uses `credentials` unless the file
+    /// names its own.
     pub fn read(path: &Path, credentials: &Credentials) -> Result<Self> {
         let shown = path.display();
         let text = text::read(path)?;
@@ -161,7 +162,8 @@ impl Described {
         printed(&stdout)
     }
 
-    /// Fails soon if `bootstrap` or `brokers` does not describe a running cluster.
+    /// Checks that the `bootstrap` and `brokers` settings match a running cluster. Retries for up
+    /// to `CONTACT_TIMEOUT`.
     async fn check_description(&self) -> Result<()> {
         let deadline = Instant::now() + CONTACT_TIMEOUT;
         loop {
@@ -237,7 +239,8 @@ impl System for Described {
 
     async fn up(&self) -> Result<()> {
         if let Some(up) = &self.file.up {
-            // Set this first, so that `down` cleans up even if the `up` command is interrupted.
+            // Mark the cluster as started first, so that `down` cleans up even if the `up` command
+            // is interrupted.
             lock(&self.pids).get_or_insert_default();
             self.run(up, None).await?;
         } else if !self.was_reached.swap(true, Ordering::Relaxed) {
@@ -265,7 +268,8 @@ impl System for Described {
         for id in &self.file.brokers {
             match (running.contains_key(id), &self.file.resume) {
                 (false, _) => drop(self.run(&self.file.start, Some(*id)).await?),
-                // Resuming a broker that was not paused may fail harmlessly.
+                // Ignore errors from the resume command, because the broker may not have been
+                // paused.
                 (true, Some(resume)) => drop(self.run(resume, Some(*id)).await),
                 (true, None) => {}
             }

@@ -28,20 +28,20 @@ pub use support::{Capabilities, cannot};
 /// A signal to send to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGKILL.
+    /// Kills the process with SIGKILL.
     Kill,
     /// SIGTERM, then wait for the graceful shutdown.
     Stop,
-    /// SIGSTOP.
+    /// Pauses the process with SIGSTOP.
     Pause,
-    /// SIGCONT.
+    /// Resumes a paused process with SIGCONT.
     Resume,
 }
 
 /// A timeout that takes part in failure detection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeout {
-    /// A label that is the same for every system, such as `Broker failure`.
+    /// What the timeout detects, such as `Broker failure`. The label is the same for every system.
     pub purpose: String,
     /// The timeout's config key in this system.
     pub setting: String,

@@ -14,7 +14,8 @@ pub struct Capabilities {
     pub zookeepers: u32,
     /// Whether disk faults can be injected.
     pub disk_faults: bool,
-    /// The signals for which a cluster description has no command.
+    /// The signals that the lab cannot send to an external cluster, because its TOML file has no
+    /// shell command for them.
     pub missing_signals: Vec<Signal>,
 }
 

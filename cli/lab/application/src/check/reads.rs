@@ -17,7 +17,8 @@ pub(super) struct Delivery {
     is_uncommitted: bool,
 }
 
-/// Returns the delivery of each record in `log`.
+/// Checks the application's reads of one partition. Returns, for each record in `log`, how it
+/// reached the application.
 pub(super) fn check(
     evidence: &Evidence<'_>,
     entries: &[&Entry],

@@ -21,7 +21,8 @@ pub struct Verdict {
     /// The longest time from the acknowledgement of a record until the application received it.
     pub read_gap_ms: Option<f64>,
     pub findings: Vec<Finding>,
-    /// Why the evidence is incomplete.
+    /// The reasons why the application's traffic could not be fully checked. Any entry prevents a
+    /// pass.
     pub incomplete: Vec<String>,
 }
 

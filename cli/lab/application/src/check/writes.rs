@@ -29,7 +29,8 @@ impl Write<'_> {
     }
 }
 
-/// Returns the latencies of the records that were acknowledged after the first fault.
+/// Checks the application's writes to one partition. Returns the latencies of the records that were
+/// acknowledged after the first fault.
 pub(super) fn check(
     evidence: &Evidence<'_>,
     entries: &[&Entry],
@@ -89,8 +90,8 @@ fn merge_retries<'a>(attempts: &[Attempt<'a>]) -> Vec<Write<'a>> {
     writes
 }
 
-/// The periods in which a request waited for a broker while another one was the leader, as start
-/// and end.
+/// Finds the periods in which a Produce request kept waiting on a former leader. Maps each start
+/// time to its end time.
 fn stale_waits(entries: &[&Entry], attempts: &[Attempt<'_>]) -> BTreeMap<u64, u64> {
     let leaders = Vec::from_iter(entries.iter().filter_map(|entry| match entry.event {
         Event::Leader { broker, .. } => Some((entry.at_us, broker)),

@@ -185,7 +185,8 @@ async fn serve(
         }
         Ok(())
     };
-    // A response must not count as received once the client has closed the connection.
+    // Poll the client side first, so that no response is recorded as received after the client has
+    // closed the connection.
     tokio::select! {
         biased;
         ended = requests => ended,

@@ -57,7 +57,8 @@ struct Pending {
     read_committed: bool,
     /// The partitions whose end a ListOffsets request asks for.
     latest: Vec<Partition>,
-    /// What to record if no response reaches the application.
+    /// The events to record for this request. They stay as they are if no response reaches the
+    /// application.
     events: Vec<Event>,
 }
 
@@ -179,8 +180,8 @@ impl<'a> Session<'a> {
         Ok(replaced?.unwrap_or(frame))
     }
 
-    /// Adds the response to the request's events. Returns another frame if the response has to
-    /// change.
+    /// Updates the pending request's events with the results in its response. Returns a rewritten
+    /// response if the proxy cannot forward the original.
     fn complete(&self, pending: &mut Pending, frame: &Bytes) -> Result<Option<Bytes>> {
         let (api, mut replaced) = (pending.api, None);
         let deliver = |succeeded: bool| match succeeded && self.shared.take_loss(api) {

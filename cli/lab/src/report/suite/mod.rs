@@ -31,7 +31,7 @@ pub struct Suite {
     pub report: PathBuf,
     /// The comparison of raft and ZooKeeper mode for each experiment.
     pub experiments: Vec<Compared>,
-    /// The comparisons that ran with each system's default timeouts.
+    /// The comparisons of raft and ZooKeeper mode that ran with default failure detection timeouts.
     pub delivered: Vec<Compared>,
     /// Caveats: what this run did not test or could not observe.
     pub not_shown: Vec<NotShown>,
@@ -48,7 +48,8 @@ pub struct Compared {
     pub experiment: String,
     /// A short description of the experiment.
     pub about: String,
-    /// The kind of unavailability by which systems are compared.
+    /// Which client stall is compared between systems: that of writes, reads, the consumer group or
+    /// admin requests.
     pub measure: Measure,
     /// The combined verdict of all repeats.
     pub verdict: Judgement,
@@ -58,13 +59,13 @@ pub struct Compared {
     pub zookeeper_ms: f64,
     /// `zookeeper_ms` divided by `raft_ms`.
     pub ratio: f64,
-    /// The lower bound of the ratio's 95 % confidence interval.
+    /// The lower bound of the 95 % confidence interval of `zookeeper_ms / raft_ms`.
     pub low: f64,
-    /// The upper bound of the ratio's 95 % confidence interval.
+    /// The upper bound of the 95 % confidence interval of `zookeeper_ms / raft_ms`.
     pub high: f64,
     /// Whether the stalls in raft mode and ZooKeeper mode differ significantly.
     pub answer: Answer,
-    /// The number of conclusive repeats per mode.
+    /// The number of repetitions with a pass or fail verdict, in whichever metadata mode has fewer.
     pub repeats: usize,
 }
 
@@ -72,11 +73,12 @@ pub struct Compared {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Answer {
-    /// The confidence interval lies entirely outside the equivalence band.
+    /// One mode stalls longer than the other by more than the factor `BAND`, with 95 % confidence.
     Differs,
     /// Inconclusive: more repeats are needed.
     Open,
-    /// The confidence interval lies entirely within the equivalence band.
+    /// The stalls in raft and ZooKeeper mode differ by less than the factor `BAND`, with 95 %
+    /// confidence.
     Same,
 }
 

@@ -254,7 +254,8 @@ impl Suite {
     }
 }
 
-/// The ratio of an experiment and its confidence interval.
+/// Draws one experiment's ratio of ZooKeeper mode's stall to raft mode's, with its confidence
+/// interval.
 fn interval(it: &Compared, scale: Scale, ticks: &[f64]) -> Markup {
     let label = format!("{}, between {} and {}", times(it.ratio), times(it.low), times(it.high));
     html! {

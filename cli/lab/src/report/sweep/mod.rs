@@ -44,13 +44,13 @@ pub struct SweepReport {
 /// The results for one value of the varied setting.
 #[derive(Debug, Clone, Serialize)]
 pub struct Point {
-    /// The value of the setting.
+    /// The value that the sweep's varied setting had in these runs.
     pub value: String,
-    /// The combined verdict of the repeats with this value.
+    /// The combined verdict of the repetitions that ran with this value of the varied setting.
     pub verdict: Judgement,
-    /// The path of the HTML report for this value.
+    /// The path of the HTML report for this value of the varied setting.
     pub report: PathBuf,
-    /// The repeats with this value.
+    /// The result of each repetition that ran with this value of the varied setting.
     pub runs: Vec<Run>,
 }
 
@@ -58,7 +58,7 @@ pub struct Point {
 #[derive(Debug, Clone, Serialize)]
 pub struct Plot {
     pub metric: Metric,
-    /// `ms`, `s`, `MB` or `count`.
+    /// The unit of the plotted metric: `ms`, `s`, `MB` or `count`.
     pub unit: &'static str,
     /// One series per system.
     pub series: Vec<Series>,
@@ -71,7 +71,8 @@ pub struct Series {
     pub id: String,
     /// The system's display name.
     pub name: String,
-    /// The results of the conclusive repeats that observed the metric.
+    /// The metric's measurements for each value of the varied setting. Omits repetitions that were
+    /// inconclusive or did not measure it.
     pub samples: Vec<Vec<f64>>,
     /// The median for each value of the varied setting. `null` where there is no sample.
     pub medians: Vec<Option<f64>>,
