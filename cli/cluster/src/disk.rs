@@ -23,7 +23,7 @@ pub struct BadDisk {
 }
 
 impl BadDisk {
-    /// The disk of the server in `folder`.
+    /// Creates the disk fault handle for the server whose directory is `folder`.
     pub(crate) fn of(folder: &Path) -> Self {
         Self { data: folder.join("data"), trouble: folder.join("disk") }
     }
@@ -38,7 +38,7 @@ impl BadDisk {
     }
 }
 
-/// Finds the library in the directory of the server binaries, or in `../lib` relative to it.
+/// Finds the `disk-faults` shared library in `binaries` or in `binaries/../lib`.
 pub fn find_disk_faults(binaries: &Path) -> Result<PathBuf> {
     let places = [binaries.join(LIBRARY), binaries.join("../lib").join(LIBRARY)];
     match places.into_iter().find(|path| path.is_file()) {

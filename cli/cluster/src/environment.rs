@@ -25,8 +25,8 @@ const KEYS_OF_FLAGS: [(&str, &[&str]); 5] = [
 pub(crate) struct Environment {
     pub(crate) kept: Vec<(String, String)>,
     pub(crate) removed: Vec<String>,
-    /// The effect of each variable that concerns servers. Values are omitted: they may be
-    /// passwords.
+    /// Messages that tell the user how each relevant environment variable affects the servers. They
+    /// omit the values, which may be passwords.
     pub(crate) notes: Vec<String>,
 }
 

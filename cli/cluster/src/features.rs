@@ -16,7 +16,8 @@ pub struct Features {
     pub epoch: i64,
     /// Finalized levels by feature name.
     pub finalized: Levels,
-    /// Whether every server has reported support for a higher `janus.version`.
+    /// Whether the `janus.version` feature level can be raised, because every server has reported
+    /// support for a higher one.
     pub can_finalize: bool,
     /// Controllers, then brokers.
     pub servers: Vec<ServerBuild>,
@@ -27,9 +28,9 @@ pub struct Features {
 pub struct ServerBuild {
     pub role: Role,
     pub id: i32,
-    /// The commit that it was built from, if it has reported.
+    /// The Git commit that the server was built from, if reported.
     pub build: Option<String>,
-    /// The highest `janus.version` that it supports, if it has reported.
+    /// The highest `janus.version` feature level that the server supports, if reported.
     pub max_level: Option<Level>,
 }
 
@@ -74,7 +75,8 @@ impl Features {
             server.max_level = own.map(|it| it.max_version).or(has_no_features.then_some(INITIAL));
             if response.finalized_features_epoch >= self.epoch {
                 self.epoch = response.finalized_features_epoch;
-                // Like the controllers, list only the levels that a Janus cluster stores.
+                // For a Janus broker, omit the Kafka features whose levels are hard-coded, so that
+                // the list matches the one that controllers report.
                 let is_fixed =
                     |name: &str| own.is_some() && FIXED.iter().any(|it| it.feature == name);
                 let levels = response.finalized_features.iter().filter(|it| !is_fixed(&it.name));

@@ -145,8 +145,8 @@ impl LocalCluster {
         Ok(Self { disk_faults: Some(library), ..self })
     }
 
-    /// Enables clock skew, and proxies between the ZooKeeper servers if network fault injection is
-    /// enabled.
+    /// Preloads the fault injection library into the servers. It allows clock skew and, if network
+    /// faults are enabled, routes the traffic between ZooKeeper servers through proxies.
     pub fn with_preload(self) -> Result<Self> {
         Ok(Self { preload: Some(find_disk_faults(&self.binaries)?), ..self })
     }
@@ -161,7 +161,7 @@ impl LocalCluster {
         self.preload.as_ref().map(|_| WallClock::of(&server.folder(&self.data)))
     }
 
-    /// A server's disk, if disk fault injection is enabled.
+    /// The handle that injects disk faults into a server. `None` if disk faults are not enabled.
     pub fn bad_disk(&self, server: ServerId) -> Option<BadDisk> {
         self.disk_faults.as_ref().map(|_| BadDisk::of(&server.folder(&self.data)))
     }

@@ -58,8 +58,8 @@ impl LocalCluster {
             let path = from.id.properties(&self.data);
             let text = text::read(&path)?;
             let mut text = set_in_text(&text, "janus.peer.address.map", &peers.join(","));
-            // List the proxies as the bootstrap servers. These have no node IDs, so
-            // `janus.peer.address.map` cannot redirect them.
+            // Put the proxy addresses directly into `controller.quorum.bootstrap.servers`. Its
+            // entries have no node IDs, so `janus.peer.address.map` cannot redirect them.
             text =
                 set_in_text(&text, "controller.quorum.bootstrap.servers", &controllers.join(","));
             if !ensemble.is_empty() {
@@ -107,7 +107,8 @@ mod tests {
         cluster.start_proxies(&state).await.unwrap();
         for server in &state.servers {
             let text = fs::read_to_string(server.id.properties(folder.path())).unwrap();
-            // Skip the voter list: voters have IDs, so the address map redirects them.
+            // Allow real addresses in the voter list, because `janus.peer.address.map` redirects
+            // voters to the proxies by node ID.
             let known = text.lines().filter(|line| !line.starts_with("controller.quorum.voters="));
             let known: Vec<&str> = known.collect();
             for other in state.servers.iter().filter(|it| it.id != server.id) {

@@ -256,7 +256,8 @@ async fn connect(
                 tokio::time::sleep(retries.backoff).await;
             }
             Err(_) => {
-                // One pending notification is enough to make the accept loop close its listener.
+                // Tell the accept loop to close its listener, because the server is unreachable.
+                // Ignore a full channel: one pending notification is enough.
                 let _ = refused.try_send(near);
                 return;
             }

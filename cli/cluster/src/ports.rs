@@ -11,11 +11,11 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 
 use super::state::{Server, ServerId};
 
-/// How far a block moves if one of its ports is taken. The search ends below the kernel's ephemeral
-/// port range.
+/// The step between the base ports that are tried when one of a cluster's ports is taken. The
+/// search ends below the kernel's ephemeral port range.
 const BLOCK_STEP: u16 = 1000;
 const PORT_MAX: u16 = 32_000;
-/// The highest base port at which a whole block still fits.
+/// The highest base port that leaves enough port numbers above it for a whole cluster.
 pub const BASE_MAX: u16 = 60_000;
 
 /// The ports derived from one base port.
@@ -56,7 +56,7 @@ impl Ports {
         self.base + id as u16
     }
 
-    /// The entry for broker `id`, without a process.
+    /// Builds the [`Server`] for broker `id`, with its ports assigned and no process yet.
     pub(super) fn broker_server(self, id: i32) -> Server {
         Server {
             id: ServerId::broker(id),

@@ -15,9 +15,9 @@ use crate::network::{ConnectRetries, Network};
 use crate::state::{Role, Server, ServerId, zookeeper_ports};
 
 const ROUTES: &str = "routes";
-/// The proxy's retries for a ZooKeeper quorum port, which a leader opens only after the election.
-/// They match a follower's own. If the proxy closed the connection instead, the follower would
-/// start another election while the leader waits for it for `initLimit` ticks.
+/// How a proxy retries connecting to a ZooKeeper quorum port, which the leader opens only after its
+/// election. The values match a ZooKeeper follower's. Without retries, the follower would see a
+/// closed connection and start another election, while the leader waits `initLimit` ticks for it.
 const QUORUM_PORT_RETRIES: ConnectRetries =
     ConnectRetries { count: 4, backoff: Duration::from_millis(100) };
 

@@ -67,7 +67,8 @@ impl Process {
             .process_group(0)
             .spawn()?;
         let pid = child.id().expect("a child that was not awaited has a pid") as i32;
-        // If the process was already reaped, the empty start time matches no process.
+        // If the process was already reaped, store an empty start time, so that it counts as
+        // exited.
         let started = read_stat(pid).map(|stat| stat.started).unwrap_or_default();
         Ok(Self { pid, started })
     }
@@ -135,7 +136,7 @@ impl Process {
             Err(rustix::io::Errno::SRCH) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        // Check the identity after opening, when the pidfd can no longer refer to another process.
+        // Check for pid reuse only after opening the pidfd, which stays bound to one process.
         Ok(self.is_alive().then_some(pidfd))
     }
 }

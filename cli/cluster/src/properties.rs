@@ -104,7 +104,8 @@ pub(super) fn applies(key: &str, role: Role) -> bool {
     })
 }
 
-/// Checks the values of `--set` as the server will, together with the rest of its file.
+/// Validates the `--set` overrides by loading them with the server's properties file, as the server
+/// will at startup.
 pub(super) fn check_overrides(
     server: &Server,
     cluster: &ClusterState,

@@ -36,7 +36,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 #[error("{id} exited before it was ready\n{log}")]
 pub(super) struct Ended {
     pub id: ServerId,
-    /// The path and the last lines of its log file.
+    /// The path and the last lines of the exited server's log file.
     log: String,
 }
 
@@ -56,9 +56,9 @@ impl LocalCluster {
         self.wait_for_servers(servers, READY_TIMEOUT).await.map(drop)
     }
 
-    /// Like [`Self::wait_until_serving`], with a timeout. Returns advice for controllers that run
-    /// without a vote and for partitions that remain without a leader. Fails early if the
-    /// controllers have rejected their store.
+    /// Like [`Self::wait_until_serving`], with a timeout. Returns advice for the operator about
+    /// non-voting controllers and leaderless partitions. Fails early if the controllers refuse to
+    /// use the metadata store.
     pub async fn wait_for_servers(
         &self,
         servers: &[ServerId],
@@ -197,7 +197,7 @@ async fn wait_for_leaders(
 
 /// The servers that are not ready yet, with any open connections to them.
 struct Probe {
-    /// The brokers that every broker must see.
+    /// The IDs of the brokers being waited for. Each is ready once it sees all of them as unfenced.
     brokers: Vec<i32>,
     waiting: BTreeMap<ServerId, (String, Option<Connection>)>,
     cluster_id: String,

@@ -1,5 +1,6 @@
-//! Queries brokers that started while the servers refuse to use the metadata store (ZooKeeper or
-//! the raft log). Such brokers have no metadata, so an ordinary client cannot connect to them.
+//! Asks brokers why the cluster refuses to use its metadata store (ZooKeeper or the raft log),
+//! which may belong to another cluster, for example. A broker that starts in this state has no
+//! metadata, so an ordinary client cannot connect to it.
 
 use std::time::Duration;
 
@@ -11,16 +12,17 @@ use super::view::QuorumView;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The report of a broker that started while the metadata store is rejected.
+/// A broker's explanation of why the cluster refuses to use its metadata store.
 #[derive(Clone, Debug)]
 pub struct RejectedStore {
     pub cluster_id: String,
-    /// The quorum description, with `store_problem` set.
+    /// The broker's DescribeQuorum response. Its `store_problem` holds the explanation.
     pub quorum: QuorumView,
 }
 
 impl RejectedStore {
-    /// Fetches the report from the bootstrap brokers. `None` if none rejects the metadata store.
+    /// Asks the bootstrap brokers why the metadata store is unusable. `None` if no broker reports
+    /// such a problem.
     pub async fn fetch(bootstrap: &Bootstrap) -> Option<Self> {
         let responses = join_all(
             bootstrap.split(',').map(|it| Self::fetch_from(it.trim(), &bootstrap.credentials)),

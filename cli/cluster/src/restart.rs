@@ -97,7 +97,7 @@ pub async fn wait_until_in_sync(bootstrap: &Bootstrap, wait_policy: &WaitPolicy)
     }
 }
 
-/// The servers with the role of `leading`, with `leading` last.
+/// Returns the restart order for the servers of one role, with their leader, `leading`, last.
 fn last(leading: ServerId, state: &ClusterState) -> Vec<ServerId> {
     let mut ids: Vec<ServerId> = state.of_role(leading.role).map(|server| server.id).collect();
     ids.sort_by_key(|id| *id == leading);

@@ -17,7 +17,7 @@ use crate::Usage;
 
 pub const CLIENT_PROPERTIES: &str = "client.properties";
 pub const LIBRDKAFKA_PROPERTIES: &str = "librdkafka.properties";
-/// Where `janus up --secure` keeps these files, inside the cluster's directory.
+/// The subdirectory of a local cluster where `janus up --secure` keeps certificates and passwords.
 pub(crate) const DIRECTORY: &str = "security";
 pub(crate) const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 pub(crate) const ZOOKEEPER_JAAS: &str = "zookeeper-jaas.conf";
@@ -135,13 +135,13 @@ impl SecurityFiles {
         self.path("hosts").join(host)
     }
 
-    /// The settings of a server on this machine.
+    /// The security settings for a broker or controller that uses the `localhost` certificate.
     pub(crate) fn local_settings(&self) -> Vec<(&'static str, String)> {
         server_settings(&self.host_directory(LOCALHOST))
     }
 
-    /// The lines of `zoo.cfg` for the logins of clients and peers. A JAAS file from Janus 0.2.0 has
-    /// no login for the quorum ports.
+    /// The SASL settings for `zoo.cfg`. Enables authentication between ZooKeeper servers only if
+    /// the JAAS file has a login for it, which files from Janus 0.2.0 lack.
     pub(crate) fn zookeeper_settings(&self) -> Result<String> {
         let has_login = read(&self.path(ZOOKEEPER_JAAS))?.contains("QuorumLearner");
         Ok([ZOOKEEPER_CLIENT_AUTH, if has_login { ZOOKEEPER_QUORUM_AUTH } else { "" }].concat())
@@ -195,12 +195,12 @@ impl SecurityFiles {
     }
 }
 
-/// The value of `--add-scram`.
+/// Formats a user's credentials as the `--add-scram` argument for formatting storage.
 pub(crate) fn scram_argument(user: &str, password: &str) -> String {
     format!("{}=[name={user},password={password}]", MECHANISM.name())
 }
 
-/// The value of `sasl.jaas.config`.
+/// Formats a user's SCRAM login as a `sasl.jaas.config` value.
 pub(crate) fn scram_login(user: &str, password: &str) -> String {
     format!(
         "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{user}\" \

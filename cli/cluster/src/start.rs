@@ -47,7 +47,7 @@ pub struct UpOptions {
 /// What [`LocalCluster::up`] did.
 #[derive(Debug)]
 pub struct Started {
-    /// The servers that did not run before.
+    /// The servers that this call started, excluding those that were already running.
     pub servers: Vec<ServerId>,
     /// Whether the cluster was newly created.
     pub made: bool,
@@ -106,10 +106,10 @@ impl LocalCluster {
         Ok(started)
     }
 
-    /// Waits until every server is ready, then releases the port claims.
+    /// Waits until every server is ready, then releases the port reservations.
     ///
-    /// A server that was being killed when [`LocalCluster::launch`] looked at it counted as
-    /// running. It is started when it has ended.
+    /// Also restarts any server that [`LocalCluster::launch`] skipped as already running and that
+    /// has exited since, for example because it was being killed.
     pub async fn wait_until_started(&self, started: &mut Started) -> Result<()> {
         while let Err(error) = self.wait_until_ready().await {
             match error.downcast_ref::<Ended>() {

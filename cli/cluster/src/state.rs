@@ -32,7 +32,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The other mode.
+    /// Returns ZooKeeper mode for raft mode, and vice versa.
     pub fn other(self) -> Self {
         match self {
             Self::Raft => Self::ZooKeeper,
@@ -56,7 +56,7 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServerId {
     pub role: Role,
-    /// Its `node.id`.
+    /// The server's `node.id`, or `myid` for a ZooKeeper server.
     pub id: i32,
 }
 
@@ -153,7 +153,7 @@ impl ClusterState {
         Ok(Some(state))
     }
 
-    /// Replaces the file atomically.
+    /// Writes this state to `cluster.json` atomically.
     pub fn write(&self, data: &Path) -> Result<()> {
         let path = data.join(FILE);
         let text = serde_json::to_string_pretty(self).expect("the state is plain data");
@@ -222,7 +222,7 @@ impl Server {
         self.metrics_port.map(|port| format!("127.0.0.1:{port}"))
     }
 
-    /// Every port that it listens at.
+    /// All ports that the server listens on.
     pub fn ports(&self) -> Vec<u16> {
         match self.id.role {
             Role::ZooKeeper => zookeeper_ports(self.port).into(),
@@ -265,7 +265,7 @@ impl ServerId {
         })
     }
 
-    /// A value from the `meta.properties` of its data directory.
+    /// Reads `key` from the `meta.properties` in the server's data directory.
     pub(super) fn meta_property(self, data: &Path, key: &str) -> Option<String> {
         let text = fs::read_to_string(self.folder(data).join("data/meta.properties")).ok()?;
         let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));

@@ -18,9 +18,11 @@ pub struct Status {
     pub reasons: Vec<Reason>,
     /// The checks that were skipped, and so are not reflected in `health`.
     pub unchecked: Vec<Unchecked>,
-    /// The servers whose settings were not compared. Settings do not affect `health`.
+    /// The servers that were left out of the check for inconsistent settings. That check does not
+    /// affect `health`.
     pub uncompared: Vec<Unchecked>,
-    /// Why servers reject the metadata store, and what to do. Also listed in `problems`.
+    /// Why servers refuse to use the metadata store (ZooKeeper or the raft log), and the remedy.
+    /// Also listed in `problems`.
     pub store_problem: Option<String>,
     /// The progress of self-healing, or why it is waiting. `None` if it is disabled or no
     /// controller is active.
@@ -58,20 +60,21 @@ pub struct Status {
     pub under_replicated: Option<usize>,
     /// Partitions without a leader.
     pub offline: Option<usize>,
-    /// `TOPIC-PARTITION` of the first offline partitions.
+    /// The offline partitions as `TOPIC-PARTITION`. The list is truncated if there are many.
     pub offline_partitions: Vec<String>,
     /// The names of the under-replicated partitions, truncated if there are many.
     pub under_replicated_partitions: Vec<String>,
-    /// The first partitions below `min.insync.replicas`, which reject writes with `acks=all`.
+    /// The partitions below `min.insync.replicas`, which reject writes with `acks=all`. The list is
+    /// truncated if there are many.
     pub under_min_isr_partitions: Vec<String>,
-    /// Whether its servers are processes of this machine.
+    /// Whether this is a local cluster, whose servers run as processes on this machine.
     #[serde(skip)]
     pub is_local: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct ActiveController {
-    /// Its `node.id`.
+    /// The active controller's `node.id`.
     pub id: i32,
     /// The controller epoch, which increases with every election.
     pub epoch: u64,
@@ -86,11 +89,11 @@ pub struct QuorumStatus {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct BrokerStatus {
-    /// Its `node.id`.
+    /// The broker's `node.id`.
     pub id: i32,
     pub state: BrokerState,
     pub contact: Contact,
-    /// Where clients reach it. Empty for a broker that is known only from its replicas.
+    /// The broker's advertised host. Empty if the broker appears only in replica assignments.
     pub host: String,
     /// The port for clients.
     pub port: u16,
@@ -104,20 +107,20 @@ pub struct BrokerStatus {
     pub metrics: Option<String>,
     /// The number of partitions that the broker leads.
     pub leaders: usize,
-    /// The number of replicas that it hosts, including leaders.
+    /// The number of replicas on the broker, including leaders.
     pub replicas: usize,
-    /// The disk usage of its replicas. Like the fields below, `None` if the broker does not
-    /// respond.
+    /// The disk usage of the broker's replicas. Like the fields below, `None` if the broker does
+    /// not respond.
     pub size_bytes: Option<u64>,
-    /// The free space on its fullest disk.
+    /// The free space on the broker's fullest disk.
     pub free_bytes: Option<u64>,
-    /// The capacity of its fullest disk.
+    /// The capacity of the broker's fullest disk.
     pub disk_bytes: Option<u64>,
-    /// A log directory that it cannot use.
+    /// A log directory that the broker cannot use, if any.
     pub failed_directory: Option<PathBuf>,
     /// The number of stray logs (kept on disk, but not served), if reported.
     pub strays: Option<usize>,
-    /// Partitions that it stopped replicating because the leader lacks committed records.
+    /// Partitions that the broker stopped replicating because their leader lacks committed records.
     pub halted_replicas: Vec<String>,
     /// Partitions whose log is missing or does not open.
     pub offline_replicas: Vec<String>,
@@ -145,18 +148,20 @@ pub enum BrokerState {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ControllerStatus {
-    /// Its `node.id`.
+    /// The controller's `node.id`.
     pub id: i32,
-    /// Its role in the quorum.
+    /// The controller's role in the quorum.
     pub role: ControllerRole,
     pub contact: Contact,
-    /// Whether the quorum lists it. In ZooKeeper mode: whether it has a session.
+    /// Whether the controller is a quorum member or, in ZooKeeper mode, has a ZooKeeper session.
     pub member: bool,
-    /// Whether it can be elected. `None` if no server describes the quorum.
+    /// Whether the controller is a voter, and so can be elected. `None` if no server described the
+    /// quorum.
     pub voter: Option<bool>,
-    /// Whether the active controller hears from it. `None` if that is not reported.
+    /// Whether this controller is in contact with the active controller. `None` if not reported.
     pub in_contact: Option<bool>,
-    /// Its directory ID in the quorum. Like the three fields below, `None` in ZooKeeper mode.
+    /// The directory ID that the raft quorum has for this controller. Like the three fields below,
+    /// `None` in ZooKeeper mode.
     pub directory_id: Option<String>,
     pub log_end_offset: Option<i64>,
     pub last_fetch_timestamp_ms: Option<i64>,
@@ -165,7 +170,7 @@ pub struct ControllerStatus {
     /// controller reports it.
     #[serde(skip)]
     pub incarnation: Option<metadata::Uuid>,
-    /// `HOST:PORT` of its gRPC services.
+    /// The controller's gRPC address, as `HOST:PORT`.
     pub endpoint: String,
     /// The process ID. `None` unless the controller is local and running.
     pub pid: Option<i32>,
@@ -184,14 +189,14 @@ pub enum ControllerRole {
     /// Running without a vote: it was never added as a voter, or its directory ID is not the
     /// voter's.
     Observer,
-    /// It has no process, or does not respond.
+    /// The controller is not running, or does not respond.
     Down,
 }
 
 /// The ensemble of a cluster in ZooKeeper mode.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ZooKeeperStatus {
-    /// Its connect string, chroot included.
+    /// The ZooKeeper connect string, including the chroot.
     pub connect: String,
     /// The servers that the connect string names.
     pub servers: Vec<ZooKeeperServerStatus>,
@@ -199,12 +204,13 @@ pub struct ZooKeeperStatus {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ZooKeeperServerStatus {
-    /// Its `myid` if it is local, or else its position in the connect string, from 1.
+    /// The ZooKeeper server's `myid` if it is local, or else its 1-based position in the connect
+    /// string.
     pub id: i32,
     /// `leader`, `follower`, `down` (it does not serve) or `unknown` (it could not be checked).
     pub role: String,
     pub contact: Contact,
-    /// `HOST:PORT` for its clients.
+    /// The ZooKeeper server's client address, as `HOST:PORT`.
     pub endpoint: String,
     /// The process ID. `None` unless the server is local and running.
     pub pid: Option<i32>,

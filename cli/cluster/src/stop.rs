@@ -25,7 +25,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Stopped {
     /// The servers that were stopped.
     pub servers: Vec<ServerId>,
-    /// Those that did not shut down in time and were killed.
+    /// The servers that did not shut down in time and were killed.
     pub killed: Vec<ServerId>,
 }
 

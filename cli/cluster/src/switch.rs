@@ -59,7 +59,8 @@ impl LocalCluster {
         })
     }
 
-    /// Why the controllers do not agree on the metadata store yet, or `None` if they do.
+    /// Explains why a mode switch is unfinished: it is still running, or a controller has not
+    /// recorded the new metadata store. `None` if all controllers agree on the store.
     pub fn unsettled(&self) -> Result<Option<String>> {
         let state = self.state()?;
         let hints: Vec<(ServerId, Option<Hint>)> = state.hints(&self.data).collect();
@@ -140,7 +141,7 @@ impl ClusterState {
                 self.foreign_zookeeper = Some(connect).filter(|connect| *connect != own);
             }
         }
-        // An interrupted switch to ZooKeeper will resume, and needs the ensemble.
+        // Keep the ensemble if a switch to ZooKeeper mode was interrupted, because it will resume.
         self.prepares_ensemble = matches!(newest.target, Some(Store::ZooKeeper { .. }));
     }
 

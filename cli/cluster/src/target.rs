@@ -38,7 +38,7 @@ pub enum Target {
 /// Selects one server among those of a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Which {
-    /// By ID.
+    /// The server with this ID.
     Id(i32),
     /// The active controller, or the ZooKeeper leader.
     Leading,

@@ -8,7 +8,7 @@ use tonic::{Status, Streaming};
 /// The metadata received so far, and its position in the metadata log.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
-    /// The epoch of the controller that sent it.
+    /// The epoch of the controller that sent this metadata.
     pub epoch: Option<grpc::Epoch>,
     pub offset: u64,
     pub image: ClusterImage,
@@ -21,7 +21,7 @@ pub struct Updates {
 }
 
 impl Updates {
-    /// Subscribes to the updates after `known`.
+    /// Opens a stream of metadata updates, starting after the epoch and offset in `known`.
     pub async fn open(
         client: &mut ControllerClient,
         cluster_id: &str,

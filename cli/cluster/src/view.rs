@@ -58,8 +58,8 @@ pub(super) struct PartitionView {
     pub isr: Vec<i32>,
     /// The replicas that are offline although their broker is not fenced.
     pub offline_logs: Vec<i32>,
-    /// The fenced brokers that unclean recovery waits for without a timeout. Brokers do not report
-    /// them.
+    /// The fenced brokers that must return before unclean recovery elects a leader, because they
+    /// may hold committed records. Empty unless the metadata came from a controller.
     pub awaited: Vec<i32>,
 }
 
@@ -74,7 +74,7 @@ pub struct QuorumView {
     pub epoch: u64,
     pub committed_offset: Option<u64>,
     pub controllers: BTreeMap<i32, ControllerView>,
-    /// Why servers reject the metadata store.
+    /// Why servers refuse to use the metadata store (ZooKeeper or the raft log), if they do.
     pub store_problem: Option<String>,
     pub healing: Option<String>,
 }
@@ -89,7 +89,7 @@ pub struct ControllerView {
     pub log_end_offset: Option<i64>,
     pub last_fetch_timestamp_ms: Option<i64>,
     pub last_caught_up_timestamp_ms: Option<i64>,
-    /// Whether its last contact with the active controller is older than `SILENCE_MS`.
+    /// Whether the controller has had no contact with the active controller for over `SILENCE_MS`.
     pub is_silent: bool,
 }
 

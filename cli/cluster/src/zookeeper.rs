@@ -28,7 +28,7 @@ const JVM: [&str; 7] = [
     "-Dorg.slf4j.simpleLogger.showDateTime=true",
     "-Dorg.slf4j.simpleLogger.dateTimeFormat=[yyyy-MM-dd HH:mm:ss,SSS]",
 ];
-/// The file in a server's directory that names the ZooKeeper with which it first started.
+/// The name of the file that records which ZooKeeper installation a server first started with.
 const INSTALLATION: &str = "installation";
 /// ZooKeeper's `tickTime`. The minimum session timeout is two ticks, so failures can be detected
 /// after a second.

@@ -90,15 +90,17 @@ struct TopicView {
     name: String,
     headline: Headline,
     internal: bool,
-    /// End offsets minus start offsets. This overcounts with compaction or transactions.
+    /// The estimated record count: end offsets minus start offsets. It is too high with compaction
+    /// or transactions.
     records: i64,
-    /// The size without replication. `None` if not reported.
+    /// The topic's size, counting one replica of each partition. `None` if not reported.
     size_bytes: Option<u64>,
     /// The size of all replicas.
     stored_bytes: Option<u64>,
     rates: Series,
     groups: Vec<GroupRow>,
-    /// The broker that each replica state letter in `partitions` refers to.
+    /// Broker IDs. Character `i` of each partition's `letters` is the state of its replica on
+    /// `brokers[i]`.
     brokers: Vec<i32>,
     partitions: Vec<PartitionRow>,
 }

@@ -15,7 +15,7 @@ pub(crate) struct BrokerDetails {
     /// Topics with out-of-sync replicas first, then the largest.
     topics: Vec<Replicas>,
     topics_all: usize,
-    /// The size of its fullest disk.
+    /// The capacity of the broker's fullest disk.
     disk_bytes: Option<u64>,
     offline_directories: Vec<String>,
 }

@@ -262,7 +262,7 @@ async fn produce(
     let partition = match (partition, &record.key) {
         (Some(partition), _) => partition,
         (None, Some(key)) => partition_of_key(key, partitions),
-        // Any partition will do, and the timestamp is random enough.
+        // Without a key, pick an arbitrary partition, using the timestamp as a random number.
         (None, None) => (record.timestamp % i64::from(partitions.max(1))) as i32,
     };
     let place = found.partitions.iter().find(|it| it.partition_index == partition);

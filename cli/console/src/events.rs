@@ -1,15 +1,16 @@
-//! The console's event list, which merges recorded events with the changes that polling finds.
+//! The console's event list. It merges two sources: the events that the active controller records,
+//! and the changes that the console finds by polling.
 //!
-//! A recorded event has the exact time and the cause, but is lost if its controller fails before
-//! the next read. So a polled change is listed until the matching recorded event arrives.
+//! The controller's event has the exact time and the cause, but is lost if the controller fails
+//! before the console reads it. So a polled change is listed until the matching event arrives.
 
 use std::collections::VecDeque;
 
 use serde::Serialize;
 
 const EVENTS_MAX: usize = 200;
-/// The maximum time between the polled and the recorded event of one change. They may be a session
-/// timeout or a polling interval apart.
+/// The deduplication window for a change that both the console's polling and the controller report.
+/// The two reports may be a session timeout or a polling interval apart.
 const SAME_CHANGE_MS: u64 = 30_000;
 
 /// An entry in the console's event list.
@@ -19,18 +20,19 @@ pub struct Event {
     pub at_ms: u64,
     /// The event's description, without a final full stop.
     pub text: String,
-    /// Whether it reports a failure.
+    /// Whether the event reports a failure.
     pub bad: bool,
 }
 
-/// A change that both polling and the controller's flight recorder report.
+/// A cluster change that the console may learn of twice, by polling and from the controller's
+/// recorded events. Used to deduplicate the event list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     BrokerLeft(i32),
     BrokerJoined(i32),
     ControllerElected(i32),
-    /// Leader changes. Polled and recorded events group the partitions differently, so they do not
-    /// match one to one.
+    /// Partition leaders changed. The console's polling and the controller's events group the
+    /// partitions differently, so their entries do not match one to one.
     Leaders,
 }
 

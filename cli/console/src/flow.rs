@@ -29,7 +29,8 @@ struct End {
     at_ms: u64,
     /// Whether the partition grew at `BUSY_RATE` or more since the previous sample.
     is_fast: bool,
-    /// When `is_fast` last held for two consecutive samples, which excludes a single burst.
+    /// When the partition last grew at `BUSY_RATE` or more for two consecutive samples. Requiring
+    /// two excludes a single burst.
     busy_ms: Option<u64>,
 }
 
@@ -54,7 +55,7 @@ impl Flow {
         came
     }
 
-    /// Appends a sample to the series.
+    /// Appends a produce rate sample, and drops the oldest if there are more than `STEPS_MAX`.
     pub(crate) fn step(&mut self, rate: f32) {
         self.rates.push_back(rate);
         if self.rates.len() > STEPS_MAX {
@@ -62,7 +63,7 @@ impl Flow {
         }
     }
 
-    /// The latest sample.
+    /// The topic's latest produce rate, in records per second.
     pub(crate) fn rate(&self) -> f32 {
         self.rates.back().copied().unwrap_or(0.0)
     }
@@ -184,7 +185,7 @@ mod tests {
         }
         assert_eq!((progress.rate(), progress.lag()), (100.0, 400));
         assert!(progress.growth().unwrap().abs() < 25.0);
-        // A long gap between two samples.
+        // The consume rate must stay correct when two samples are further apart than its window.
         progress.commit(60_000, BTreeMap::from([(0, 5_600)]), &flow);
         assert_eq!(progress.rate(), 100.0);
     }

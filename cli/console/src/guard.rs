@@ -12,7 +12,8 @@ pub(crate) struct Visitor<'a> {
     pub origin: Option<&'a str>,
     /// `Sec-Fetch-Site`: how the requesting page's origin relates to ours.
     pub site: Option<&'a str>,
-    /// A navigation to the page. The linking site cannot read the response.
+    /// Whether the browser is navigating to the console's page, as when following a link. This is
+    /// allowed from other sites, because they cannot read the response.
     pub follows_link: bool,
     pub token: Option<&'a str>,
 }

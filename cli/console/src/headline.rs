@@ -21,18 +21,18 @@ pub enum Sign {
     Warn,
     /// Nothing is wrong.
     Yes,
-    /// Nothing is known.
+    /// The cluster's health is unknown.
     Open,
 }
 
 /// One finding about the cluster's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Headline {
-    /// The severity.
+    /// The finding's severity, shown as an icon.
     pub sign: Sign,
-    /// A short summary.
+    /// A short summary of the health finding.
     pub verdict: String,
-    /// The details or consequences.
+    /// The details or consequences of the health finding.
     pub sentence: String,
 }
 
@@ -101,7 +101,8 @@ fn of_reason(watch: &Watch, health: Health, reason: &Reason) -> Headline {
     headline(sign, sentence(&reason.summary), what)
 }
 
-/// How the latest failover of these brokers went, if the console saw it.
+/// Describes the latest failover among the brokers in `reason` that are still down, if the console
+/// observed one.
 fn failover(watch: &Watch, reason: &Reason) -> Option<String> {
     let outages = reason.servers.iter().filter_map(|id| watch.outages.get(id));
     let outages = outages.filter(|it| reason.subject == Subject::Brokers && it.back_ms.is_none());

@@ -10,7 +10,7 @@ use uuid::Uuid;
 /// A topic and the number of a partition.
 pub(crate) type TopicPartition = (Arc<str>, i32);
 
-/// The cluster at one moment.
+/// A snapshot of the cluster's brokers, topics and partition leaders.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Layout {
     pub cluster_id: Option<String>,

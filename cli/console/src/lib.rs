@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!  brokers ──> observe ────────> watch ──────> view ──> serve ──> the page (assets/)
-//!              (all polling,     (what happened,  └────> top, in a terminal
-//!               at a bounded      how fast, what
-//!               cost)             is wrong)
+//!              (all polling,     (events, rates,  └────> top, in a terminal
+//!               at a bounded      outages and
+//!               cost)             health)
 //! ```
 //!
 //! Read `layout` and `watch` first: they use no clock and do no IO. `flow` computes rates, `outage`

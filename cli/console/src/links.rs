@@ -48,8 +48,8 @@ impl Link {
         Ok(answer)
     }
 
-    /// Takes the connection out of the link. A cancelled request thus drops it, and the next
-    /// request cannot read a stale response.
+    /// Takes ownership of the cached broker connection, or opens a new one. A cancelled request
+    /// thus drops the connection, so the next request cannot read a stale response.
     pub(crate) async fn take(&mut self) -> Result<Connection, ClientError> {
         match self.connection.take() {
             Some(connection) => Ok(connection),
@@ -86,7 +86,7 @@ impl Links {
     }
 }
 
-/// Links for requests that any broker can serve.
+/// Broker connections for requests that any broker can serve.
 #[derive(Debug)]
 pub(crate) struct AnyLink {
     bootstrap: Vec<String>,

@@ -7,15 +7,16 @@ use client::lag::{self, Backlog};
 use crate::links::Links;
 use crate::watch::{Committed, Watch};
 
-/// The short unconsumed offset ranges of the last poll, each with its number of transaction
-/// markers, if known.
+/// Caches how many transaction markers lie between a group's committed offset and the end offset,
+/// for partitions with a small lag. `None` means not counted yet.
 #[derive(Default)]
 pub(crate) struct Markers(BTreeMap<Backlog, Option<i64>>);
 
 impl Markers {
-    /// Advances committed offsets by the known number of transaction markers. Returns, by leader,
-    /// the offset ranges whose markers must still be counted. Only ranges unchanged since the last
-    /// poll qualify, so that active groups cause no fetches.
+    /// Adds the known number of transaction markers to the offsets in `groups`, so that markers do
+    /// not show as lag. Returns, by leader, the unconsumed offset ranges that must be fetched to
+    /// count their markers. Ranges that changed since the last poll are omitted, so that active
+    /// groups cause no fetches.
     pub(crate) fn skip(
         &mut self,
         groups: &mut BTreeMap<String, Committed>,
@@ -56,8 +57,8 @@ impl Markers {
 
     pub(crate) async fn count(&mut self, links: &mut Links, unknown: BTreeMap<i32, Vec<Backlog>>) {
         for (leader, mut backlogs) in unknown {
-            // A Fetch request may list a partition only once. Its other backlogs wait for later
-            // polls.
+            // Keep one offset range per partition, because a Fetch request may list a partition
+            // only once. Later polls fetch the other ranges.
             backlogs.sort_unstable();
             backlogs.dedup_by(|a, b| (&a.topic, a.partition) == (&b.topic, b.partition));
             if let Some(link) = links.brokers.get_mut(&leader)

@@ -46,7 +46,8 @@ const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(2);
 /// one that is silent for `janus.handshake.timeout.ms` as a failed login.
 const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
-/// The backoff for a cluster that does not serve events to this user.
+/// The backoff between requests for controller events, if the cluster does not serve them to this
+/// user.
 const EVENTS_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of groups monitored per coordinator.
 const GROUPS_MAX: usize = 500;
@@ -58,7 +59,7 @@ const HEALTH_BACKOFF_PER_PARTITION: Duration = Duration::from_micros(100);
 #[derive(Debug)]
 pub struct Observer {
     pub(crate) bootstrap: Bootstrap,
-    /// Set if the cluster is local.
+    /// The handle on the local cluster's files and processes. `None` for a remote cluster.
     pub(crate) local: Option<LocalCluster>,
     watch: Mutex<Watch>,
     /// Triggers the immediate publication of a view.
@@ -359,8 +360,8 @@ async fn probe_broker(observer: Arc<Observer>, id: i32, address: String) {
                     _ = stream.read_u8() => {}
                     () = tokio::time::sleep(SECURED_PROBE_LIFETIME), if observer.bootstrap.credentials.is_secure() => {}
                 }
-                // A dying broker may accept one more connection. Start with a short backoff, so
-                // that its failure is reported before the leader changes.
+                // Reconnect with a short backoff at first. A dying broker may accept one more
+                // connection, and its failure should be reported before the leader changes.
                 if opened.elapsed() < RECONNECT_INTERVAL {
                     tokio::time::sleep(backoff).await;
                     backoff = RECONNECT_INTERVAL.min(backoff * 2);
@@ -388,7 +389,7 @@ pub(crate) async fn ends(
     visible_ends(links, partitions, timestamp, Isolation::Uncommitted).await
 }
 
-/// Like [`ends`], for a reader with this isolation level.
+/// Sends ListOffsets with the given timestamp and isolation level to the partitions' leaders.
 pub(crate) async fn visible_ends(
     links: &mut Links,
     partitions: impl Iterator<Item = (i32, TopicPartition)>,
@@ -450,7 +451,7 @@ async fn groups(
     for group in link.call(&request).await?.groups {
         let Some(committed) = groups.get_mut(&*group.group_id) else { continue };
         for topic in group.topics {
-            // Newer versions name a topic by its id only.
+            // Look up the topic name, because newer OffsetFetch versions return only the topic ID.
             let by_id = || layout.topics.iter().find(|(_, it)| it.id == topic.topic_id);
             let name = match topic.name.is_empty() {
                 true => by_id().map(|(name, _)| name.clone()),

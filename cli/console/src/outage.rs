@@ -22,10 +22,10 @@ const URGENT_MS: u64 = 15_000;
 pub(crate) struct Outage {
     pub broker: i32,
     pub at_ms: u64,
-    /// The partitions that it led.
+    /// The partitions that the broker led before it failed.
     pub led: BTreeSet<TopicPartition>,
-    /// Previously busy partitions without new records yet, each with its first end offset under the
-    /// new leader.
+    /// The partitions that had steady traffic before the failure and have had no writes since. The
+    /// value is the first end offset seen under the new leader.
     waiting: BTreeMap<TopicPartition, Option<i64>>,
     pub new_leaders_ms: Option<u64>,
     pub written_ms: Option<u64>,
@@ -38,7 +38,7 @@ pub(crate) struct Outage {
 pub struct Step {
     /// The time since the broker failed.
     pub after_ms: u64,
-    /// What happened.
+    /// The description of this failover step.
     pub text: String,
     /// Whether the step is still pending.
     pub waits: bool,
@@ -68,7 +68,8 @@ impl Outage {
         }
     }
 
-    /// Applies new metadata. `serves` is true if it lists this broker and the broker is running.
+    /// Updates the failover's progress from new metadata. `serves` is true if the failed broker is
+    /// running and listed in the metadata again.
     pub(crate) fn see_layout(&mut self, now_ms: u64, layout: &Layout, serves: bool) {
         self.led.retain(|place| layout.partition(place).is_some());
         self.waiting.retain(|place, _| self.led.contains(place));
@@ -91,7 +92,7 @@ impl Outage {
         }
     }
 
-    /// Applies new end offsets.
+    /// Checks a topic's new end offsets to detect when writes resume after the failover.
     pub(crate) fn see_ends(&mut self, now_ms: u64, topic: &Arc<str>, ends: &[(i32, i64)]) {
         if self.new_leaders_ms.is_none() || self.waiting.is_empty() {
             return;
@@ -112,7 +113,8 @@ impl Outage {
         }
     }
 
-    /// The partitions whose end offsets need fast polling.
+    /// The partitions on which writes have not resumed yet, so their end offsets are polled more
+    /// often. Empty from `URGENT_MS` after the failure.
     pub(crate) fn urgent(&self, now_ms: u64) -> impl Iterator<Item = &TopicPartition> {
         let is_young = now_ms.saturating_sub(self.at_ms) < URGENT_MS;
         self.waiting.keys().filter(move |_| is_young)

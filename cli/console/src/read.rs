@@ -433,7 +433,8 @@ impl<'a> Reader<'a> {
             let mut windows = BTreeMap::new();
             for (partition, end) in ends {
                 let from = positions.insert(partition, end).unwrap_or(end).min(end);
-                // A search must scan every record. Plain tailing may skip ahead.
+                // Without a search text, skip to the newest `FOLLOWED_MAX` records. A search must
+                // scan every record.
                 let shown = if self.needle.is_some() { from } else { from.max(end - FOLLOWED_MAX) };
                 passed_over += shown - from;
                 windows.insert(partition, Range { from: shown, to: end });
@@ -452,7 +453,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a window of each partition, all leaders at once. Leaders may change meanwhile.
+    /// Fetches the given offset range of each partition, from all leaders concurrently. Retries if
+    /// a leader changes.
     async fn read_windows(&mut self, windows: &BTreeMap<i32, Range>) -> Result<Vec<Shown>> {
         let mut left: BTreeMap<i32, Range> = windows.clone();
         left.retain(|_, it| it.from < it.to);
@@ -569,7 +571,7 @@ mod tests {
         assert_eq!(Text::of(b"\xff\x00", false), Text::Bytes { base64: "/wA=".into() });
         assert_eq!(Text::of("Gr\u{fc}".as_bytes(), false), Text::Plain("Gr\u{fc}".into()));
         assert_eq!(Text::of(&"Gr\u{fc}".as_bytes()[..3], true), Text::Plain("Gr".into()));
-        // An untruncated 8-byte integer.
+        // A complete 8-byte integer must not be mistaken for truncated UTF-8 text.
         let number = Text::Bytes { base64: "AAAAAAAAAMg=".into() };
         assert_eq!(Text::of(&200_i64.to_be_bytes(), false), number);
     }

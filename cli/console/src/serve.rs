@@ -37,7 +37,8 @@ use crate::read::{Wanted, read};
 
 /// The maximum number of HTTP connections. A browser opens several per page.
 const CONNECTIONS_MAX: usize = 128;
-/// The limit on connections without a successful request. A new one evicts the oldest.
+/// The maximum number of HTTP connections that have not made a successful request yet. At the
+/// limit, a new connection evicts the oldest of them.
 const PENDING_MAX: usize = 256;
 const GRACE_PERIOD: Duration = Duration::from_millis(20);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,5 +1,4 @@
-//! What is shown of a cluster at one moment: plain data, of a bounded size, for the page and the
-//! terminal.
+//! Builds the size-limited snapshots of a cluster that the web page and `janus top` display.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use crate::layout::Partition;
 use crate::outage::{Outage, Step};
 use crate::watch::{BrokerState, ControllerState, Group, Watch};
 
-/// Display limits. Anything beyond them is only counted.
+/// The maximum numbers of partitions, replicas and topics displayed. The rest are only counted.
 const MAP_PARTITIONS_MAX: usize = 240;
 const MAP_REPLICAS_MAX: usize = 3_000;
 const TOPICS_MAX: usize = 30;
@@ -80,28 +79,28 @@ pub struct Series {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct BrokerRow {
-    /// Its `node.id`.
+    /// The broker's `node.id`.
     pub id: i32,
     pub state: BrokerState,
-    /// When its outage began.
+    /// When the broker's outage began, in milliseconds since 1970.
     pub since_ms: Option<u64>,
     /// Whether an injected network partition isolates it from all other servers.
     pub cut_off: bool,
-    /// `HOST:PORT` for clients, while it serves.
+    /// The broker's client address as `HOST:PORT`, while the broker is live.
     pub address: Option<String>,
     /// The broker's `broker.rack`, if set.
     pub rack: Option<String>,
-    /// Partitions that it leads.
+    /// The number of partitions that the broker leads.
     pub leads: usize,
     /// The number of partitions for which the broker is an in-sync follower.
     pub follows: usize,
     /// The number of the broker's replicas that are out of sync.
     pub lacks: usize,
-    /// The size of its replicas. `None` if not reported.
+    /// The total size of the broker's replicas. `None` if not reported.
     pub size_bytes: Option<u64>,
     /// The growth rate of `size_bytes`.
     pub bytes_per_s: Option<u64>,
-    /// The free space on its fullest disk.
+    /// The free space on the broker's fullest disk.
     pub free_bytes: Option<u64>,
 }
 
@@ -109,15 +108,16 @@ pub struct BrokerRow {
 /// in-sync follower, `B` behind (out of sync), `G` gone (its broker is down), `.` no replica.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Map {
-    /// The broker that each letter position refers to.
+    /// Broker IDs. Character `i` of each partition's string in `topics` is the state of its replica
+    /// on `brokers[i]`.
     pub brokers: Vec<i32>,
     /// Each topic's name, with one string of replica state letters per partition.
     pub topics: Vec<(Arc<str>, Vec<String>)>,
-    /// Partitions that are not shown.
+    /// The number of partitions omitted because of the display limits.
     pub left_out: usize,
 }
 
-/// A topic in the list.
+/// A row of the console's topic list.
 #[derive(Clone, Debug, Serialize)]
 pub struct TopicRow {
     pub name: Arc<str>,
@@ -131,7 +131,7 @@ pub struct TopicRow {
     pub rate: u32,
     /// The produce rates of the last two minutes.
     pub rates: Vec<u32>,
-    /// The groups that consume it.
+    /// The consumer groups that read the topic.
     pub groups: Vec<GroupRow>,
 }
 
@@ -147,7 +147,7 @@ pub struct GroupRow {
     pub growth: Option<i32>,
     /// The consume rate, in records per second.
     pub rate: u32,
-    /// Its lag over time.
+    /// The group's lag on this topic over time.
     pub lags: Vec<i64>,
 }
 
@@ -241,7 +241,7 @@ impl Watch {
         }
     }
 
-    /// The replica map, for as many topics as fit.
+    /// Builds the partition-by-broker grid of replica states, up to the display limits.
     fn map(&self, brokers: &[BrokerRow], outage: Option<&Outage>) -> Map {
         let ids: Vec<i32> = brokers.iter().map(|it| it.id).collect();
         let columns = MAP_PARTITIONS_MAX.min(MAP_REPLICAS_MAX / brokers.len().max(1));

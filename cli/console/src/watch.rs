@@ -18,8 +18,9 @@ use crate::recorded::Recorded;
 
 /// How long an outage stays visible after it has ended.
 const REMEMBERED_MS: u64 = 60_000;
-/// Leadership that a broker lost this shortly before it went down counts towards the same outage:
-/// the metadata may show new leaders before the broker's port refuses connections.
+/// If a broker lost a partition's leadership within this time before it went down, the partition
+/// counts towards that outage. The metadata may show new leaders before the broker's port refuses
+/// connections.
 const SAME_REASON_MS: u64 = 10_000;
 
 /// Partition end offsets by topic.
@@ -69,8 +70,8 @@ pub struct ControllerState {
     pub controller: Option<i32>,
     /// The controller epoch.
     pub epoch: Option<i64>,
-    /// Whether the cluster reports its active controller. Only then does `None` mean that there is
-    /// none.
+    /// Whether the cluster reports its active controller. If false, a `controller` of `None` means
+    /// unknown rather than absent.
     #[serde(skip)]
     pub is_told: bool,
 }
@@ -82,7 +83,7 @@ pub(crate) struct Switching {
     pub began_ms: u64,
     /// The output of `janus mode status -o json` during the switch.
     pub status: Option<Value>,
-    /// `janus mode switch -o json`, once it is done.
+    /// The output of `janus mode switch -o json`, once the switch has finished.
     pub result: Option<Value>,
     /// Why the switch failed.
     pub problem: Option<String>,
@@ -116,9 +117,10 @@ pub(crate) struct Stored {
 pub enum BrokerState {
     /// Listed in the cluster metadata, and not known to be down.
     Running,
-    /// It accepts connections but is not in the metadata: it is starting, hung, or partitioned.
+    /// The broker accepts connections but is not in the metadata: it is starting, hung, or
+    /// partitioned.
     Fenced,
-    /// It does not accept connections.
+    /// The broker does not accept connections.
     Down,
 }
 
@@ -386,7 +388,8 @@ impl Watch {
         is_new
     }
 
-    /// Adds a sample to every series. The first measurement is only a baseline.
+    /// Records a produce and consume rate sample from new end offsets. The first call only stores
+    /// the offsets.
     fn measure(&mut self, now_ms: u64, ends: &Ends) {
         let before_ms = self.measured_ms.replace(now_ms);
         let seconds = before_ms.map(|it| now_ms.saturating_sub(it).max(1) as f32 / 1000.0);
@@ -413,7 +416,7 @@ impl Watch {
 
     fn apply_disks(&mut self, now_ms: u64, broker: i32, disks: Disks) {
         let growth = self.stored.get(&broker).map(|before| {
-            // This is net growth: deleted segments offset appended bytes.
+            // Measure the net growth in disk usage: bytes appended minus bytes of deleted segments.
             let grown = disks.size().saturating_sub(before.disks.size());
             grown * 1000 / now_ms.saturating_sub(before.at_ms).max(1)
         });

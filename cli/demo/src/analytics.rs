@@ -73,9 +73,9 @@ pub struct Funnel {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ProductSales {
     pub product: String,
-    /// How many were sold.
+    /// The number of units of the product sold.
     pub units: u64,
-    /// The revenue from it.
+    /// The revenue from the product.
     pub revenue: f64,
 }
 

@@ -1,7 +1,7 @@
 //! Counts frequent keys in bounded memory (lossy counting).
 //!
-//! When the table is full, everything at or below the lowest counts is dropped and the floor rises.
-//! A count is exact until then; afterwards it is too low by at most the floor.
+//! Counts are exact until the table is full. Then the less frequent half of the keys is evicted,
+//! and an evicted key that returns starts again from zero.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -48,7 +48,7 @@ impl<K: Hash + Eq> Counter<K> {
         self.counts.iter().map(|(key, count)| (key, *count))
     }
 
-    /// The maximum undercount.
+    /// The highest count that a key had when it was evicted: the most that one eviction has lost.
     pub(crate) fn floor(&self) -> u64 {
         self.floor
     }

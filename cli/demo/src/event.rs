@@ -30,7 +30,7 @@ impl Topic {
         Topic::ALL.into_iter().find(|topic| topic.name() == name)
     }
 
-    /// Its index in [`Topic::ALL`].
+    /// The topic's index in [`Topic::ALL`].
     pub fn index(self) -> usize {
         self as usize
     }
@@ -51,7 +51,7 @@ pub struct Event {
     /// Where the customer is, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub country: Option<String>,
-    /// Which device it was, if known.
+    /// The device that the customer used, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
     /// What the customer did.
@@ -74,7 +74,7 @@ pub enum Action {
     Transaction {
         /// Everything that was bought together.
         items: Vec<Item>,
-        /// What it cost.
+        /// The total amount of the purchase.
         amount: f64,
     },
 }
@@ -90,7 +90,7 @@ pub struct Item {
 }
 
 impl Event {
-    /// The topic it belongs to.
+    /// The topic that this event is produced to.
     pub fn topic(&self) -> Topic {
         match self.action {
             Action::Click { .. } => Topic::Clicks,

@@ -15,7 +15,7 @@ pub type FaultFuture = Pin<Box<dyn Future<Output = anyhow::Result<String>> + Sen
 
 /// One fault of a run.
 pub struct FaultAction {
-    /// Its name in the report.
+    /// The fault's name in the demo's final report.
     pub name: String,
     /// The start time, in seconds since the run started.
     pub at_second: f64,
@@ -30,7 +30,7 @@ pub(crate) struct FaultOutcome {
     pub at_second: f64,
     /// False if the run ended before the fault was due.
     pub begun: bool,
-    /// The action's description, or its error.
+    /// A description of what the fault did, or the error if it could not be injected.
     pub result: Result<String, String>,
 }
 
@@ -44,8 +44,8 @@ pub(crate) enum FaultEvent {
 /// How often the stop flag is checked while waiting for the next fault.
 const STOP_CHECK: Duration = Duration::from_millis(100);
 
-/// Runs the faults in order. Each starts a new phase of the write gap measurement just before it
-/// begins.
+/// Injects the faults at their scheduled times. Marks each start in `gaps`, so that write stalls
+/// are attributed to the fault that preceded them.
 ///
 /// Faults that are not yet due when the run ends are skipped.
 pub(crate) async fn run_faults(
@@ -77,7 +77,7 @@ pub(crate) async fn run_faults(
         let now_us = clock.now_us();
         let at_second = (now_us - opened_us) as f64 / 1e6;
         lock(&gaps).mark(&fault.name, now_us);
-        // Inject the fault even if the receiver was dropped.
+        // Ignore a closed progress channel: the fault must still be injected.
         let _ = news.send(FaultEvent::Begins { name: fault.name.clone(), at_second }).await;
         let result = (fault.run)().await.map_err(|error| format!("{error:#}"));
         let outcome = FaultOutcome { name: fault.name, at_second, begun: true, result };

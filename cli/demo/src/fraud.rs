@@ -22,7 +22,8 @@ const PLACES_MAX: usize = 8;
 const BURST_MS: i64 = 10 * 60 * 1000;
 const BURST_MAX: usize = 16;
 
-/// The weight of the shop-wide prior in a customer's profile, in purchases.
+/// How many purchases the shop-wide average counts as when it is blended into a customer's spending
+/// profile.
 const PRIOR_PURCHASES: f64 = 2.0;
 
 /// The purchases that a customer needs before a new device or country counts as a signal.
@@ -54,7 +55,7 @@ pub enum Trace {
     NewCountry,
     /// There were other purchases within minutes.
     Burst,
-    /// A small amount among other purchases within minutes.
+    /// The purchase is small, and the customer made others within minutes.
     SmallAmounts,
     /// The customer does not usually shop at night.
     Night,
@@ -168,12 +169,12 @@ impl Detector {
         self.flagged
     }
 
-    /// Purchases scored so far.
+    /// The number of purchases checked for fraud so far, flagged or not.
     pub fn judged(&self) -> u64 {
         self.seen
     }
 
-    /// How often each signal contributed to a flag.
+    /// For each fraud signal, the number of flagged purchases that showed it.
     pub fn traces(&self) -> &BTreeMap<Trace, u64> {
         &self.traces
     }

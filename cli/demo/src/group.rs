@@ -63,11 +63,11 @@ struct State<C> {
 pub struct GroupReport {
     /// The group's id.
     pub group: &'static str,
-    /// Events of this run that it processed, each once.
+    /// The number of this run's events that the group processed, excluding redeliveries.
     pub consumed: u64,
-    /// Redelivered events, which it skipped.
+    /// The number of events that the group received again and skipped.
     pub redelivered: u64,
-    /// Acknowledged events that it had not processed at the end.
+    /// The number of acknowledged events that the group had not processed when the run ended.
     pub behind: u64,
     /// The client's last error, if the group did not finish.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -120,7 +120,7 @@ impl<C: Send + 'static> Group<C> {
         look(&self.state().core)
     }
 
-    /// The topics that it reads.
+    /// The topics that the group subscribes to.
     pub(crate) fn topics(&self) -> &'static [Topic] {
         self.topics
     }
@@ -178,7 +178,8 @@ impl<C> Member<C> {
         let state = || self.state.lock().unwrap_or_else(PoisonError::into_inner);
         while !self.setting.stop.load(Ordering::Relaxed) {
             match self.consumer.poll(Duration::from_millis(100)) {
-                // Nothing to read, or a rebalance was handled meanwhile.
+                // Refresh the assigned partition count, because an empty poll may have handled a
+                // rebalance.
                 None => {
                     let assigned = self.consumer.assignment().map_or(0, |list| list.count());
                     state().assigned[self.index] = assigned;

@@ -1,4 +1,4 @@
-//! The three consumer groups of the shop, side by side.
+//! Runs the demo's three consumer groups: analytics, recommendations and fraud detection.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};

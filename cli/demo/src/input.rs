@@ -40,9 +40,9 @@ pub enum InputError {
     /// The `--map` option is malformed: write it as the message says.
     #[error("--map {given}: {problem}")]
     Map {
-        /// The option's value.
+        /// The rejected `--map` text.
         given: String,
-        /// What is wrong with it, and what would be right.
+        /// Why the `--map` text is invalid, and what is expected instead.
         problem: String,
     },
     /// A column is missing: name it with `--map`.
@@ -63,7 +63,7 @@ pub enum InputError {
         path: PathBuf,
         /// The line number, counting from 1 and including the header.
         line: u64,
-        /// What is wrong.
+        /// Why the row is malformed.
         problem: String,
     },
     /// There is nothing in the file to replay.
@@ -93,16 +93,17 @@ pub struct Plan {
     pub summary: Summary,
 }
 
-/// What a file holds.
+/// The row counts, column mapping and detected formats of an input file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Rows with a sale.
+    /// The number of input rows that record a sale.
     pub rows: u64,
-    /// The purchases that those rows are grouped into.
+    /// The number of purchases, after grouping the rows of each order.
     pub purchases: u64,
-    /// Returns (rows whose quantity or amount is not positive), which are skipped.
+    /// The number of rows skipped as product returns, because their quantity or amount is not
+    /// positive.
     pub returns: u64,
-    /// There is no column for products.
+    /// Whether the input file lacks a product column.
     pub no_products: bool,
     /// Rows without a product in a file that has a column for it. They are left out.
     pub without_product: u64,

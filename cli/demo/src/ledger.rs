@@ -49,7 +49,7 @@ pub(crate) struct Ledger {
     acknowledged: u64,
     unknown: u64,
     foreign: u64,
-    /// Partitions that the verifying read did not read to their ends.
+    /// The partitions that the end-of-run check could not read to their end offsets.
     unread: BTreeSet<(Topic, i32)>,
 }
 
@@ -57,11 +57,12 @@ pub(crate) struct Ledger {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Balance {
     pub acknowledged: u64,
-    /// Acknowledged events that the verifying read found.
+    /// The number of acknowledged events found when the topics were read back after the run.
     pub consumed: u64,
     pub lost: u64,
     pub duplicated: u64,
-    /// Events without an acknowledgement, and how many of them the log has.
+    /// The number of unacknowledged events. `unknown_found` counts those that reached the log
+    /// anyway.
     pub unknown: u64,
     pub unknown_found: u64,
     /// Acknowledged events that are in the log at a different offset than the acknowledged one.
@@ -72,7 +73,7 @@ pub(crate) struct Balance {
 }
 
 impl Ledger {
-    /// Adds an entry and returns its sequence number.
+    /// Registers an event that is about to be produced, and returns its sequence number.
     pub(crate) fn open(&mut self, topic: Topic, partition: i32) -> u64 {
         self.entries.push(Entry {
             topic,
@@ -169,7 +170,8 @@ impl Ledger {
         self.unread.extend(partitions.iter().map(|partition| (topic, *partition)));
     }
 
-    /// Computes the totals.
+    /// Counts the consumed, lost and duplicated events, by comparing the acknowledgements with the
+    /// records read back from the log.
     pub(crate) fn balance(&self) -> Balance {
         let mut balance =
             Balance { foreign: self.foreign, unknown: self.unknown, ..Balance::default() };

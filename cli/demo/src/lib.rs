@@ -1,4 +1,6 @@
-//! The online shop: three topics, three consumer groups, faults, and an account of every event.
+//! A demo workload that simulates an online shop. It produces clicks, cart additions and purchases
+//! to three topics while faults are injected. The `ledger` records every acknowledgement, and a
+//! final read of the topics checks that no acknowledged event was lost or duplicated.
 //!
 //! ```text
 //!  shoppers | input ──> publish ──(idempotent, on schedule)──> cliques_do_site
@@ -8,7 +10,7 @@
 //!        verifying read ───┴──> verdict <── analytics, recommendations, fraud (one group each)
 //! ```
 //!
-//! Read `event`, `shoppers`, then the cores `analytics`, `recommendations` and `fraud` (functions
+//! Read `event`, `shoppers`, then the processors `analytics`, `recommendations` and `fraud` (functions
 //! of events, no IO), then `run`, which puts it all together on any Kafka cluster.
 //!
 //! This crate neither starts clusters nor implements faults. The caller supplies the fault actions.

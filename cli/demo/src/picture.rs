@@ -14,7 +14,7 @@ use crate::recommendations::Offer;
 use crate::sales::Happening;
 use crate::shoppers::Pattern;
 
-/// Everything that the page shows of the shop itself.
+/// A snapshot of the demo shop's statistics, for the web console.
 #[derive(Debug, Clone, Serialize)]
 pub struct Picture {
     /// Seconds since the run started.
@@ -43,16 +43,17 @@ pub struct Offers {
     pub customer: String,
     /// The product bought.
     pub product: String,
-    /// What others bought with it.
+    /// The products that other customers bought together with `product`.
     pub offers: Vec<Offer>,
 }
 
-/// Alarms and frauds so far.
+/// The fraud detector's results so far: the purchases it flagged, compared with actual fraud.
 #[derive(Debug, Clone, Serialize)]
 pub struct FraudNow {
-    /// Purchases that were flagged.
+    /// The number of purchases flagged as fraud.
     pub flagged: u64,
-    /// True positives; null for unlabelled input.
+    /// The number of flagged purchases that really were fraud; null if the input has no fraud
+    /// labels.
     pub right: Option<u64>,
     /// Frauds among all acknowledged purchases; null for unlabelled input.
     pub frauds: Option<u64>,

@@ -52,7 +52,7 @@ impl Partitions {
         (self.0[..topic.index()].iter().sum::<i32>() + partition) as usize
     }
 
-    /// The name of the partition in this slot, `cliques_do_site-3` for example.
+    /// Converts `slot`, an index over the partitions of all three topics, to `TOPIC-PARTITION`.
     pub(crate) fn name(&self, slot: usize) -> String {
         let mut rest = slot as i32;
         for topic in Topic::ALL {
@@ -66,7 +66,7 @@ impl Partitions {
     }
 }
 
-/// Everything the publishing side needs.
+/// The settings and shared state of the task that produces the shop's events.
 pub(crate) struct Publishing {
     pub bootstrap: Bootstrap,
     pub settings: client::Settings,

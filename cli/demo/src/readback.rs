@@ -12,7 +12,7 @@ use crate::ledger::RecordPosition;
 #[derive(Debug, Default)]
 pub(crate) struct Readback {
     partitions: HashMap<(Topic, i32), Partition>,
-    /// A bit for each event that was read.
+    /// A bitset of the consumed events, indexed by sequence number.
     seen: Vec<u64>,
     /// The number of acknowledged events that were consumed.
     pub read: u64,

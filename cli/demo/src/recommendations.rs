@@ -36,9 +36,9 @@ pub struct Recommendations {
 /// Two products bought together.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Pair {
-    /// The first product.
+    /// One of the two products that were bought together.
     pub product: String,
-    /// The second product.
+    /// The product that was bought together with `product`.
     pub with: String,
     /// The number of purchases that contain both products.
     pub together: u64,
@@ -46,10 +46,10 @@ pub struct Pair {
     pub lift: f64,
 }
 
-/// What to offer with a product.
+/// A product to recommend to the buyers of another product.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Offer {
-    /// The other product.
+    /// The name of the recommended product.
     pub product: String,
     /// The number of purchases that contain both products.
     pub together: u64,
@@ -61,14 +61,14 @@ pub struct Offer {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ProductOffers {
     pub product: String,
-    /// The best offers, by lift.
+    /// The products to recommend with `product`, the most strongly associated (highest lift) first.
     pub offers: Vec<Offer>,
 }
 
 /// The results of the recommender.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct RecommendationsReport {
-    /// Purchases seen.
+    /// The number of purchases that the recommender processed.
     pub purchases: u64,
     /// The number of distinct product pairs being counted.
     pub pairs: u64,
@@ -76,7 +76,7 @@ pub struct RecommendationsReport {
     pub top: Vec<Pair>,
     /// For the products bought most often: what to offer with them.
     pub bought_together: Vec<ProductOffers>,
-    /// The maximum undercount of a pair, caused by evicting rare pairs.
+    /// The highest purchase count that a rare product pair lost by being evicted to bound memory.
     pub count_error_max: u64,
 }
 

@@ -29,12 +29,12 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct FaultReport {
     pub fault: String,
-    /// When it happened, in seconds of the run.
+    /// When the fault began, in seconds since the run started.
     pub at_second: f64,
     /// The longest write stall of any partition after the fault: from the scheduled send time of
     /// its oldest unacknowledged record to the first acknowledgement.
     pub write_gap_ms: u64,
-    /// The partition that waited longest.
+    /// The partition whose writes stalled longest after the fault.
     pub partition: Option<String>,
     /// False if writes to some partition never resumed.
     pub recovered: bool,
@@ -47,19 +47,19 @@ pub struct FaultReport {
 /// The accuracy of fraud detection.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct FraudReport {
-    /// Purchases flagged.
+    /// The number of purchases flagged as fraud.
     pub flagged: u64,
     /// The share of flagged purchases that were fraud; null for unlabelled input.
     pub precision: Option<f64>,
     /// The share of frauds that were flagged; null for unlabelled input.
     pub recall: Option<f64>,
-    /// Purchases scored.
+    /// The number of purchases that the fraud detector checked, flagged or not.
     pub judged: u64,
     /// Purchases that were fraud; null for unlabelled input.
     pub frauds: Option<u64>,
     /// Recall by fraud pattern; null for unlabelled input.
     pub recall_by_pattern: Option<BTreeMap<Pattern, f64>>,
-    /// How often each signal contributed to a flag.
+    /// For each fraud signal, the number of flagged purchases that showed it.
     pub traces: BTreeMap<Trace, u64>,
 }
 
@@ -67,19 +67,20 @@ pub struct FraudReport {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
     pub verdict: Verdict,
-    /// Why it did not pass; empty if it did.
+    /// Why the run did not pass. Empty if it passed.
     pub reasons: Vec<String>,
-    /// Events acknowledged.
+    /// The number of events that the brokers acknowledged.
     pub acknowledged: u64,
-    /// Acknowledged events that the verifying read of all partitions found.
+    /// The number of acknowledged events found when the topics were read back after the run.
     pub consumed: u64,
-    /// Acknowledged events that the verifying read did not find.
+    /// The number of acknowledged events missing when the topics were read back after the run.
     pub lost: u64,
     /// Events at more than one offset of the log.
     pub duplicated: u64,
-    /// Events whose outcome stayed unknown.
+    /// The number of events that were sent but never acknowledged, and so may or may not be in the
+    /// log.
     pub unknown: u64,
-    /// How long it ran.
+    /// How long the run produced events.
     pub seconds: f64,
     /// Whether the user ended the run early.
     pub cancelled: bool,

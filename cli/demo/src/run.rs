@@ -1,4 +1,5 @@
-//! One run of the shop, from the first event to the verdict.
+//! Runs the online shop demo: produces events, injects faults, and checks that no acknowledged
+//! event was lost or duplicated.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
@@ -132,7 +133,7 @@ fn describe(options: &Options, rate: f64) -> String {
     }
 }
 
-/// What the parts of a run share.
+/// The state that the producers, the consumer groups and the final check of a demo run share.
 struct Shop {
     bootstrap: Bootstrap,
     settings: Settings,

@@ -22,7 +22,7 @@ pub struct Happening {
     pub customer: String,
     /// The action's verb: `looked at`, `put into the cart` or `bought`.
     pub did: &'static str,
-    /// Names of products, and what a purchase cost.
+    /// The product names to display, with the total amount if the action is a purchase.
     pub what: String,
 }
 

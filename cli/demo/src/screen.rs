@@ -29,14 +29,14 @@ pub enum Moment {
     /// A fault has completed or failed.
     FaultEnds {
         name: String,
-        /// The fault's description, or its error.
+        /// A description of what the fault did, or the error if it could not be injected.
         outcome: Result<String, String>,
     },
     /// Producing has ended, and the last acknowledgements are pending.
     Settling,
     /// The groups consume their remaining lag.
     CatchingUp,
-    /// All partitions are read from where the run began.
+    /// The run's records are being read back from all partitions, to check for loss and duplicates.
     Verifying,
 }
 

@@ -14,7 +14,7 @@ use crate::recommendations::RecommendationsReport;
 use crate::report::{FaultReport, FraudReport, Report, Verdict};
 use crate::shoppers::Pattern;
 
-/// What the detector flagged.
+/// The purchases that the fraud detector flagged, and its statistics.
 pub(crate) struct FlaggedPurchases {
     pub sequences: Vec<u64>,
     pub judged: u64,
@@ -29,7 +29,7 @@ pub(crate) struct Evidence<'a> {
     pub stopped: Option<String>,
     /// Whether the user ended the run early, which skips the remaining faults.
     pub cancelled: bool,
-    /// Which partitions could not be verified, in words.
+    /// Messages naming the partitions that could not be read back after the run.
     pub unread: Vec<String>,
     pub faults: Vec<FaultOutcome>,
     /// The longest write stall after each fault that was started, in order.
@@ -152,7 +152,8 @@ impl Evidence<'_> {
         })
     }
 
-    /// Things that could not be checked.
+    /// Lists the reasons why the run is inconclusive, such as unreadable partitions or faults that
+    /// could not be injected.
     fn unsure(&self, faults: &[FaultReport]) -> Vec<String> {
         let mut unsure = self.unread.clone();
         if !self.unread.is_empty() {

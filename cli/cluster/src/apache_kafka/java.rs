@@ -81,8 +81,9 @@ pub(super) fn format(
     java(options, flags, id, folder, &words)
 }
 
-/// Moves the arguments of [`format()`] into a private file, because every local user can read a
-/// command line. Java expands `@FILE` only up to the main class, so that moves too.
+/// Moves the storage tool's arguments, built by [`format()`], into a private file, because every
+/// local user can read a command line. The main class moves into the file too, because Java does
+/// not expand an `@FILE` argument that follows it.
 pub(super) fn hide_arguments(arguments: &mut Vec<String>, file: &Path) -> anyhow::Result<()> {
     let class =
         arguments.iter().position(|it| it == STORAGE_TOOL).expect("the line runs this tool");

@@ -206,7 +206,7 @@ impl KafkaCluster {
         id.log(&self.folder)
     }
 
-    /// A server's disk, if disk fault injection is enabled.
+    /// The handle that injects disk faults into a server. `None` if disk faults are not enabled.
     pub fn bad_disk(&self, id: ServerId) -> Option<BadDisk> {
         self.options.disk_faults.as_ref().map(|_| BadDisk::of(&id.folder(&self.folder)))
     }
@@ -388,7 +388,8 @@ async fn serves(server: &Server, credentials: &Credentials, brokers: &[i32]) -> 
     let endpoint = server.endpoint();
     match server.id.role {
         Role::ZooKeeper => zookeeper::part(&endpoint).await.is_some(),
-        // A secured controller has no SASL, so a rejected login shows that it is ready.
+        // Count an authentication error as ready: a secured controller's listener has no SASL, so
+        // it rejects our login as soon as it is up.
         Role::Controller => matches!(
             Connection::open(&endpoint, credentials, RESPONSE_TIMEOUT).await,
             Ok(_) | Err(ClientError::Authentication { .. })

@@ -1,4 +1,5 @@
-//! What `deployment.json` describes: the hosts, their roles and the mode. Also the allowed changes.
+//! The contents of `deployment.json` (the hosts, their roles and the metadata mode), and the rules
+//! for changing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -86,8 +87,8 @@ impl Deployment {
         }
     }
 
-    /// Validates a loaded `deployment.json`. Release 0.2.0 stored no roles, and assigned them to
-    /// the first hosts.
+    /// Validates a loaded `deployment.json`. Release 0.2.0 did not store which hosts run
+    /// controllers and ZooKeeper, so its files default to the first hosts in the list.
     pub(super) fn loaded(mut self) -> Result<Self, Usage> {
         self.hosts.iter().try_for_each(|it| check_host(&it.name))?;
         if self.controller_hosts.is_empty() {
@@ -174,7 +175,8 @@ impl Deployment {
         self.hosts.iter().enumerate().filter(|(_, it)| names.contains(&it.name)).collect()
     }
 
-    /// Warnings about the single failures that stop the controllers or the ensemble.
+    /// Returns warnings if losing one host or rack would stop the controller quorum or the
+    /// ZooKeeper ensemble.
     pub(super) fn weaknesses(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.controller_hosts.len() < 3 {
@@ -203,7 +205,7 @@ impl Deployment {
         warnings
     }
 
-    /// How the running cluster differs from this description.
+    /// Lists the differences between the running cluster and `deployment.json`.
     pub fn differences(&self, status: &Status) -> Vec<String> {
         let Some(mode) = status.mode.as_ref().filter(|_| status.cluster_id == self.cluster_id)
         else {

@@ -41,8 +41,9 @@ pub(super) fn merge(
         let (own, old, new) = (file.get(key), baseline.get(key), generated.get(key));
         let is_known =
             || entries(own).all(|it| entries(old).chain(entries(new)).any(|known| known == it));
-        // Do not overwrite an edited connect string: it points to the ensemble that holds the
-        // metadata.
+        // Decide whether a topology change overrides the operator's edit. An edited ZooKeeper
+        // connect string is never given a new value, because it points to the ensemble that holds
+        // the metadata.
         let is_binding = TOPOLOGY.contains(&key)
             && old != new
             && (new.is_none() || key != CONNECT && is_known());
@@ -98,8 +99,9 @@ impl Merged<'_> {
     }
 }
 
-/// Gives a new server the edits that all existing servers of its role share. Returns the other
-/// edited keys, and fails if one of them could lose data or weaken security.
+/// Copies into a new server's `file` the operator's edits that all existing servers of the same
+/// role share. Returns the edited keys that were not copied. Fails if leaving one out could lose
+/// data or weaken security.
 pub(super) fn inherit<'a>(
     file: &mut PropertiesFile,
     others: &'a [Merged<'_>],

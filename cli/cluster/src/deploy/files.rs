@@ -138,7 +138,8 @@ impl Deployment {
             let map = "PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT";
             security.push(("listener.security.protocol.map", map.into()));
         }
-        // Only the controller's listener asks for certificates; those of a broker use SASL.
+        // Omit `ssl.client.auth` for brokers, whose listeners use SASL. Only the controller's
+        // listener asks for client certificates.
         let is_unused = |key| key == "ssl.client.auth" && role == Role::Broker;
         security.retain(|(key, _)| applies(key, role) && !is_unused(*key));
         let security: String =

@@ -1,10 +1,11 @@
-//! The files of a cluster on several machines, written from one description.
+//! Generates the files for a cluster on several machines from `deployment.json`. The names in
+//! parentheses are the modules that handle each file.
 //!
 //! ```text
 //! DIR/deployment.json     the hosts, their roles, the mode and the cluster id    (description)
 //! DIR/cluster.properties  the operator's settings for all servers
-//! DIR/secret, ca.pem, ... what the operator keeps                                (secure)
-//! DIR/hosts/HOST/         what is copied to a host                               (files, plan)
+//! DIR/secret, ca.pem, ... credentials that the operator keeps                    (secure)
+//! DIR/hosts/HOST/         the files to copy to that host                         (files, plan)
 //!                start    installs the files, formats the directories and starts the servers
 //! DIR/.generated/HOST/    the same files without the operator's edits            (edits)
 //! ```
@@ -41,7 +42,8 @@ const SHARED_HEADER: &str = "\
 # log.retention.hours=720
 ";
 
-/// Settings for new deployments only. An existing one may run servers of an earlier release.
+/// The initial settings in a new deployment's `cluster.properties`. They are not added to an
+/// existing deployment, whose servers may run an earlier release.
 const NEW_SETTINGS: &str = "
 # Moves the replicas of a lost broker to the others.
 janus.healing.enable=true
@@ -66,7 +68,7 @@ impl Deployment {
         }
     }
 
-    /// Changes the description in `directory`, and brings the files of all hosts up to date.
+    /// Applies `changes` to the `deployment.json` in `directory`, and updates all hosts' files.
     pub fn update(directory: &Path, changes: Changes) -> Result<Self> {
         let known = directory.join(MANIFEST).exists().then(|| Self::read(directory));
         let known = known.transpose()?.flatten().ok_or_else(|| {

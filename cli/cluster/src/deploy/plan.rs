@@ -23,8 +23,9 @@ pub(super) struct Plan<'a> {
     previous: &'a Deployment,
     next: &'a Deployment,
     shared: PropertiesFile,
-    /// The files to write, in order. `None` removes the file. Each baseline is written after its
-    /// file, so that an interrupted run can be repeated.
+    /// The paths and contents to write, in order. `None` removes the file. Each host file is
+    /// written before its unedited copy in `.generated`, so that an interrupted run can be
+    /// repeated.
     writes: Vec<(PathBuf, Option<String>)>,
     pub warnings: Vec<String>,
 }
@@ -141,8 +142,8 @@ impl<'a> Plan<'a> {
             let (path, baseline) = (self.path("hosts", index, name), self.baseline(index, name)?);
             let text = match read(&path)? {
                 Some(own) if own == generated => None,
-                // A script without a baseline is from an earlier release: back it up and replace
-                // it.
+                // A script with no copy in `.generated` is from an earlier release: back it up and
+                // replace it.
                 Some(own)
                     if ["start", "find-zookeeper"].contains(&name)
                         && !self.path(BASELINES, index, name).exists() =>

@@ -73,7 +73,8 @@ impl Files {
         files
     }
 
-    /// Removes what release 0.2.0 did not write.
+    /// Makes the deployment look like one from release 0.2.0, by removing the newer files and
+    /// manifest keys.
     fn downgraded(self) -> Self {
         self.write(SHARED_FILE, "");
         self.update(Changes::default()).unwrap();

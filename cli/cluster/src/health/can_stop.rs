@@ -1,4 +1,5 @@
-//! Whether one server can stop without an outage, from what a probe observed.
+//! Implements `janus can-stop`: decides from the health probe's results whether one server can stop
+//! without causing an outage.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +20,10 @@ pub struct StopCheck {
     pub status: Status,
     /// The outages that stopping would cause. Those that waiting cannot resolve come first.
     pub blockers: Vec<String>,
-    /// Whether only `allow_downtime` resolves the first blocker.
+    /// Whether the first of `blockers` is due to too few replicas or voters. Waiting does not help
+    /// then: the operator must add some or pass `--allow-downtime`.
     pub lacks_redundancy: bool,
-    /// What could not be checked.
+    /// The safety checks that could not be completed, as messages for the user.
     pub unknown: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The health model that `janus status`, `top`, `start`, the console and the lab share.
+//! Checks a cluster's health for `janus status`, `top`, `start`, `lab` and the web console.
 //!
 //! ```text
 //!  servers --> probe --Observation--> model --> rules --> Status
@@ -47,7 +47,7 @@ pub struct Reason {
     /// The finding's effect on clients. `Healthy` marks a notice, which has no effect yet.
     pub severity: Health,
     pub subject: Subject,
-    /// The IDs of the servers that it is about, if any.
+    /// The IDs of the servers that this finding is about, if any.
     pub servers: Vec<i32>,
     /// What is wrong, in lower case and without a full stop: `broker 2 is down`.
     pub summary: String,
@@ -57,7 +57,7 @@ pub struct Reason {
     pub advice: Option<String>,
 }
 
-/// A part of the cluster that the verdict does not cover.
+/// A health check that was skipped, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Unchecked {
     pub subject: Subject,

@@ -64,8 +64,8 @@ pub(super) fn assess(seen: &Observation) -> Status {
     status
 }
 
-/// Why the metadata store is rejected. Includes the ZooKeeper connect string, so that a mistyped
-/// address is visible.
+/// The error message if a server refuses to use the metadata store. It includes the ZooKeeper
+/// connect string, so that a mistyped address is visible.
 fn store_problem(reply: &DescribeQuorumReply) -> Option<String> {
     let problem = reply.store_problem()?;
     Some(match reply.zookeeper_connect.as_str() {
@@ -90,8 +90,8 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
     for id in ids.chain(seen.local_servers(Role::Broker).map(|(id, _)| id)) {
         brokers.entry(id).or_default();
     }
-    // If only a bootstrap address responds, as through a tunnel, an unreachable advertised address
-    // does not mean that its broker is down.
+    // Treat unreachable remote brokers as down only if at least one advertised address responds.
+    // Through a tunnel, for example, only the bootstrap address works.
     let mut advertised = listed.into_iter().flat_map(|it| it.values());
     let are_reachable = seen.local.is_some()
         || advertised.any(|it| contact(&seen.brokers, &it.address()) == Contact::Responding);
@@ -191,7 +191,8 @@ fn zookeeper_server(
         _ if has_no_process => "down",
         Some(Ok(ZooKeeperMode::Leader)) => "leader",
         Some(Ok(ZooKeeperMode::Follower)) => "follower",
-        // A local ZooKeeper server allows `srvr`, but closes connections while it starts.
+        // Report a local server that does not respond to `srvr` as down: its configuration allows
+        // the command, so it must still be starting.
         Some(Ok(ZooKeeperMode::Undisclosed)) if local.is_some() => "down",
         Some(Ok(ZooKeeperMode::NotServing) | Err(_)) => "down",
         Some(Ok(ZooKeeperMode::Undisclosed)) | None => "unknown",

@@ -1,4 +1,5 @@
-//! What one probe of a cluster has found out. It is plain data, and the only input of the model.
+//! The responses that one health probe collected from a cluster's servers. The cluster status is
+//! computed from this data alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub(super) struct Observation {
     pub min_isr: BTreeMap<Arc<str>, usize>,
 }
 
-/// What the directory and the processes of a local cluster show.
+/// The state of a local cluster as read from its files and processes, without sending requests.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Local {
     pub cluster_id: String,
@@ -74,8 +75,8 @@ pub(super) struct Failure {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listing {
     pub cluster_id: Option<String>,
-    /// The listed brokers, by ID. Empty if the responding broker rejected the metadata store before
-    /// it had any metadata.
+    /// The brokers in the response, by ID. Empty if the responding broker never loaded any metadata
+    /// because it refuses to use the metadata store.
     pub brokers: BTreeMap<i32, BrokerView>,
     /// The reported controller ID. Meaningful only for Apache Kafka with ZooKeeper, where a broker
     /// is the controller.
@@ -102,8 +103,9 @@ pub(super) struct Storage {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Configured {
     pub controllers: Vec<String>,
-    /// The length of the longer of the broker's two configured controller lists. Their union could
-    /// count a controller twice, under two spellings of its address.
+    /// The number of controllers that the broker is configured with: the length of its voter list
+    /// or its controller bootstrap list, whichever is longer. Merging the lists could count a
+    /// controller twice, under two spellings of its address.
     pub controller_count: usize,
     pub zookeeper_connect: Option<String>,
     /// The settings that servers should agree on, from [`config::compared::values`].
@@ -132,7 +134,7 @@ pub(super) enum ZooKeeperMode {
     Follower,
     /// The server runs, but is not part of a quorum.
     NotServing,
-    /// `srvr` is not allowed, or the port requires TLS.
+    /// The server's role is unknown, because the `srvr` command is disabled or the port needs TLS.
     Undisclosed,
 }
 
@@ -148,7 +150,7 @@ impl Relayed {
         self.view()?.active
     }
 
-    /// Keeps the more informative of two brokers' results.
+    /// Merges in another broker's DescribeQuorum result, keeping the more informative of the two.
     pub(super) fn merge(&mut self, other: Self) {
         let rank = |it: &Self| match it {
             Self::NotAsked => 0,

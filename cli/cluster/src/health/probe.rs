@@ -205,13 +205,13 @@ enum Response {
     Storage(String, Result<Storage, String>),
     Relayed(String, Relayed),
     Configured(String, i32, Configured),
-    /// A connect string and its servers.
+    /// A ZooKeeper connect string, and the server addresses that it resolves to.
     Resolved(String, Vec<String>),
     Controller(String, Box<Result<DescribeQuorumReply, Failure>>),
     ZooKeeper(String, Result<ZooKeeperMode, Failure>),
 }
 
-/// One pass over all servers.
+/// The state of one health probe while it queries all servers.
 struct Round<'a> {
     connections: &'a Connections,
     secret: Option<&'a Secret>,
@@ -309,8 +309,8 @@ impl<'a> Round<'a> {
             }
             Response::Configured(address, id, configured) => {
                 self.ask_storage(address);
-                // Without an active controller, only a broker's configuration says where the
-                // controllers are.
+                // Query the controllers named in the broker's configuration. While no controller is
+                // active, that is the only way to find them in a remote cluster.
                 if self.seen.local.is_none() {
                     configured.controllers.iter().for_each(|it| self.ask_controller(it));
                 }
@@ -451,7 +451,7 @@ impl<'a> Round<'a> {
         self.send(Role::ZooKeeper, address, request.boxed(), Response::ZooKeeper);
     }
 
-    /// Sends the first request to a server, unless that was done already.
+    /// Queues this probe's first request to a server. Skips servers that were already contacted.
     fn send<T: 'a>(
         &mut self,
         role: Role,
@@ -459,7 +459,7 @@ impl<'a> Round<'a> {
         request: BoxFuture<'a, Result<T, Failure>>,
         wrap: fn(String, Result<T, Failure>) -> Response,
     ) {
-        // A broker request already has a timeout for each round trip.
+        // Give brokers a longer overall timeout, because each of their round trips has its own.
         let limit = if role == Role::Broker {
             METADATA_TIMEOUT.max(self.response_timeout)
         } else {
@@ -479,9 +479,9 @@ impl<'a> Round<'a> {
         }));
     }
 
-    /// The timeout of the next request. It shrinks to as little as half of `response_timeout`, so
-    /// that the round ends after about 4/3 of that. It grows if the first broker was slow, because
-    /// each request may need to authenticate.
+    /// The timeout of the next request. Late requests get as little as half of `response_timeout`,
+    /// so that the whole probe takes about 4/3 of `response_timeout`. If the first broker was slow,
+    /// the timeout is raised, because each request may need to authenticate.
     fn limit(&self) -> Duration {
         let full = self.response_timeout;
         let limit = (full * 4 / 3).saturating_sub(self.start.elapsed()).clamp(full / 2, full);
@@ -522,8 +522,8 @@ fn read_local(state: &ClusterState, data: &Path) -> Local {
         metrics: server.metrics_endpoint(),
         directory_id: server.id.meta_property(data, "directory.id"),
     };
-    // A controller formatted for another cluster rejects every request, so only its
-    // `meta.properties` shows the cause.
+    // Check the cluster ID in each controller's `meta.properties`. A controller formatted for
+    // another cluster rejects every request, so it cannot report the mismatch itself.
     let store_problem = state.of_role(Role::Controller).find_map(|server| {
         let found = server.id.meta_property(data, "cluster.id")?;
         (found != state.cluster_id).then(|| {

@@ -21,10 +21,11 @@ pub(super) struct Controllers {
     pub quorum: Option<QuorumStatus>,
     pub healing: Option<String>,
     pub all: Vec<ControllerStatus>,
-    /// The IDs that count for a majority, including those whose disk is lost.
+    /// The IDs of the controllers that count towards the quorum's size, including voters whose disk
+    /// was lost.
     pub seats: BTreeSet<i32>,
-    /// Whether a controller that does not respond to this machine counts as down. It does not if
-    /// none responds although the brokers reach the active one: then the fault is on our side.
+    /// Whether this machine is assumed to have network access to the controllers, so that an
+    /// unresponsive one is down. False if only the brokers can reach them.
     pub are_reachable: bool,
     /// For each controller without a vote, the command that makes it a voter.
     pub missing_votes: BTreeMap<i32, String>,
@@ -54,8 +55,9 @@ impl Controllers {
         let are_reachable = seen.local.is_some()
             || direct.view.is_some()
             || (seen.has_secret && seen.relayed.active().is_none());
-        // A response that a broker forwards comes from the active controller. The exception is a
-        // report of a rejected store, which the broker repeats and which may be stale.
+        // Trust a DescribeQuorum response that a broker forwarded from the active controller. If
+        // the response reports a metadata store problem, the broker may be repeating a stale
+        // report, so trust it only when we cannot ask the controllers directly.
         let is_current = |view: &&QuorumView| {
             view.active.is_some() && (view.store_problem.is_none() || !are_reachable)
         };

@@ -37,8 +37,9 @@ impl Connections {
         self.idle().retain(|address, _| keep(address));
     }
 
-    /// Fetches the broker list, as a probe's first request to a broker, and discards broken idle
-    /// connections. `limit` applies per round trip, so that TLS and a login do not count as a hang.
+    /// Sends a health probe's first request to a broker, which fetches the broker list. Reconnects
+    /// if the pooled connection is broken. `limit` applies per round trip, so that a TLS handshake
+    /// and a login do not count as a hang.
     pub(super) async fn listing(&self, address: &str, limit: Duration) -> Result<Listing, Failure> {
         let reused = self.idle().remove(address).and_then(|mut idle| idle.pop());
         if let Some(mut connection) = reused.map(|it| it.with_timeout(limit)) {

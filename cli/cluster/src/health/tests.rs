@@ -26,8 +26,8 @@ enum Access {
     WithoutSecret,
 }
 
-/// Three servers of each kind, after the failures have been detected. One partition has a replica
-/// on every broker, and `min.insync.replicas` is 2.
+/// A simulated cluster with three servers of each role, whose failures have already been detected.
+/// One partition has a replica on every broker, and `min.insync.replicas` is 2.
 #[derive(Clone, Debug)]
 struct World {
     mode: Mode,

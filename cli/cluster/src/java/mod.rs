@@ -178,7 +178,8 @@ impl Search {
         }
     }
 
-    /// The release whose `bin` directory has a script that is on the `PATH`, possibly as a link.
+    /// Finds an installation directory by looking up its `bin/` script on the `PATH`, following
+    /// symlinks.
     fn home_of(&self, script: &str) -> Location {
         let found = self.path().into_iter().map(|it| it.join(script)).find(|it| is_executable(it));
         let home = found.and_then(|it| Some(it.canonicalize().ok()?.ancestors().nth(2)?.into()));

@@ -7,7 +7,8 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// A root directory whose `PATH` is `bin`.
+/// A fake machine to search for Java and ZooKeeper: a temporary root directory with `PATH` set to
+/// its `bin` subdirectory.
 struct Machine {
     search: Search,
     _root: TempDir,
@@ -19,7 +20,7 @@ impl Machine {
         let search = Search { root: root.path().canonicalize().unwrap(), variables: Vec::new() };
         let mut machine = Self { search, _root: root };
         machine.set("PATH", "bin");
-        // The script's only external program.
+        // Provide `readlink`, the only external program that `find-zookeeper.sh` runs.
         let programs = Search::of_this_process().path().into_iter().map(|it| it.join("readlink"));
         machine.link("readlink", &programs.into_iter().find(|it| it.exists()).unwrap());
         machine
@@ -48,8 +49,8 @@ impl Machine {
         script.env_clear().envs(self.search.variables.clone()).output().unwrap()
     }
 
-    /// Returns Java and the class path, or the error, with the root directory stripped. Asserts
-    /// that the shell script gives the same result.
+    /// Searches the fake machine. Returns the Java path and ZooKeeper's class path, or the error,
+    /// without the temporary root prefix. Asserts that `find-zookeeper.sh` agrees.
     #[track_caller]
     fn find(&self) -> String {
         let root = &self.search.root;
@@ -119,7 +120,7 @@ fn each_java_takes_precedence_over_those_before_it() {
 #[test]
 fn errors_name_the_places_and_the_variable() {
     let machine = Machine::new();
-    // Neither jar contains a ZooKeeper server.
+    // Add two jars that the search must ignore, because neither contains a ZooKeeper server.
     machine.add("opt/kafka/libs/kafka_2.13-4.3.0.jar");
     machine.add("opt/zookeeper/lib/zookeeper-jute-3.9.3.jar");
     let error = machine.find();

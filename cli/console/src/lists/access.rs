@@ -17,7 +17,7 @@ const UNKNOWN: &str = "Unknown";
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct UserRow {
     name: String,
-    /// Mechanisms with their iteration counts.
+    /// The user's SCRAM mechanisms, each with its iteration count.
     credentials: Vec<(&'static str, i32)>,
 }
 
@@ -89,8 +89,8 @@ impl Observer {
         Ok(acls)
     }
 
-    /// Whether the console has Describe on the cluster. Asking this way leaves no denial in the
-    /// audit log.
+    /// Whether the console's principal has the Describe permission on the cluster. Reads the
+    /// authorized operations from DescribeCluster, which leaves no denial in the audit log.
     pub(super) async fn may_describe_cluster(&self) -> Option<bool> {
         let request = DescribeClusterRequest {
             include_cluster_authorized_operations: true,

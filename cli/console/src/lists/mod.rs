@@ -46,11 +46,11 @@ struct Gap {
 enum GapKind {
     /// The console's principal lacks a permission.
     Denied,
-    /// The cluster does not have the feature.
+    /// The list is unavailable because the cluster does not have the feature that provides it.
     Disabled,
     /// A request failed; a later one may succeed.
     Failed,
-    /// ACLs may hide rows.
+    /// The list may be incomplete, because brokers omit what ACLs do not let the console describe.
     Filtered,
 }
 

@@ -19,7 +19,7 @@ const FETCH_BYTES: i32 = 8 << 20;
 /// The maximum decompressed size of one batch.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
-/// The result of reading the offset windows of one leader.
+/// The result of fetching offset ranges from the partitions that one broker leads.
 #[derive(Default)]
 pub(super) struct Read {
     pub(super) records: Vec<Shown>,

@@ -19,17 +19,17 @@ pub(super) struct Sample {
 pub(super) enum Mismatch {
     /// The cell matches none of the formats.
     Unknown,
-    /// The cell matches only a format that this earlier cell ruled out.
+    /// The cell's format conflicts with that of an earlier cell in the column, which is included.
     Conflict(Sample),
 }
 
-/// The formats that fit all cells so far.
+/// The number or time formats that can parse every cell read so far in one column.
 #[derive(Debug, Clone)]
 pub(super) struct Candidates<F> {
     fitting: Vec<F>,
     /// The eliminated formats, each with the cell that it failed to parse.
     ruled_out: Vec<(F, Sample)>,
-    /// The first cell whose value depended on the format.
+    /// The first cell that parsed to different values in different formats, such as `3/1/2024`.
     ambiguous: Option<Sample>,
 }
 
@@ -64,7 +64,7 @@ impl<F: Format> Candidates<F> {
         &self.fitting
     }
 
-    /// A cell on which the remaining formats disagree.
+    /// Returns a cell that the remaining candidate formats parse to different values, if any.
     pub(super) fn ambiguity(&self) -> Option<&Sample> {
         self.ambiguous.as_ref().filter(|sample| {
             let value = |format: &F| format.parse(&sample.text);

@@ -23,7 +23,7 @@ pub enum Role {
     Quantity,
     /// The row's total.
     Amount,
-    /// The unit price, which makes an amount unnecessary.
+    /// The unit price. A file with this column needs no amount column.
     Price,
     /// The order ID, shared by the rows of one purchase.
     Order,
@@ -76,7 +76,8 @@ impl Role {
                 "idcliente",
                 "clienteid",
             ],
-            // Found by its content: see `Columns::pair_date_and_time`.
+            // A separate date column has no names of its own. `Columns::pair_date_and_time` detects
+            // it from the first row's values.
             Role::Date => &[],
             Role::Time => &[
                 "time",
@@ -191,14 +192,15 @@ impl Mapping {
     }
 }
 
-/// The columns of a file.
+/// The index and name of the input column for each purchase field, such as customer or amount.
 #[derive(Debug, Clone)]
 pub(super) struct Columns {
     found: BTreeMap<Role, (usize, String)>,
 }
 
 impl Columns {
-    /// Finds a column for every role that needs one.
+    /// Maps each purchase field to a column of the header `names`. Fails if a required one is
+    /// missing.
     pub(super) fn find(
         path: &Path,
         names: &[String],
@@ -241,7 +243,8 @@ impl Columns {
         Ok(Columns { found })
     }
 
-    /// Finds the other column if the first row has the date and the time of day apart.
+    /// Detects from the first row whether the date and the time of day are in separate columns, and
+    /// if so maps both.
     pub(super) fn pair_date_and_time(&mut self, names: &[String], row: &Row, mapping: &Mapping) {
         let Some(time) = self.text(row, Role::Time).filter(|_| !self.has(Role::Date)) else {
             return;
@@ -269,12 +272,12 @@ impl Columns {
         }
     }
 
-    /// Whether there is such a column.
+    /// Whether the input file has a column for the field `role`.
     pub(super) fn has(&self, role: Role) -> bool {
         self.found.contains_key(&role)
     }
 
-    /// The name of a column that was found.
+    /// The header name of the column that is mapped to the field `role`.
     pub(super) fn name(&self, role: Role) -> &str {
         self.found.get(&role).map_or("", |(_, name)| name)
     }
@@ -285,7 +288,7 @@ impl Columns {
         cell.filter(|cell| !matches!(cell, Cell::Text(text) if text.is_empty()))
     }
 
-    /// The text of a [`Columns::cell`].
+    /// The row's value for the field `role`, as text. `None` if it is missing or empty.
     pub(super) fn text(&self, row: &Row, role: Role) -> Option<String> {
         let text = match self.cell(row, role)? {
             Cell::Text(text) => text.clone(),

@@ -11,7 +11,7 @@ use super::times::{DateOrder, ParsedTime, TimeFormat};
 /// How many distinct currencies are tracked, enough to report that a file mixes them.
 const CURRENCIES_MAX: usize = 4;
 
-/// The formats that fit the rows read so far.
+/// The number and time formats that can parse all input rows read so far.
 #[derive(Debug, Clone)]
 pub(super) struct Formats {
     decimal_mark: Option<DecimalMark>,
@@ -29,7 +29,8 @@ impl Formats {
         Self { decimal_mark, date_order, numbers, times, currencies }
     }
 
-    /// The number in a cell, if it is not empty. Before [`Self::decide`], only its sign is certain.
+    /// Parses a numeric cell, or returns `None` if it is empty. Until [`Self::decide`] has chosen
+    /// the decimal mark, only the result's sign is reliable.
     pub(super) fn number(
         &mut self,
         columns: &Columns,
@@ -79,7 +80,8 @@ impl Formats {
         })
     }
 
-    /// Settles the formats after the last row. Returns what it assumed, or an ambiguous line.
+    /// Chooses the number and time formats after the last row. Returns notes on any assumptions
+    /// made. Fails with a line number and a message if a value is still ambiguous.
     pub(super) fn decide(&mut self, columns: &Columns) -> Result<Vec<String>, (u64, String)> {
         self.decide_numbers(columns)?;
         let mut remarks = Vec::new();
@@ -108,7 +110,8 @@ impl Formats {
         Ok(remarks)
     }
 
-    /// A column that fits both decimal marks takes the one on which the other columns agree.
+    /// Chooses each numeric column's decimal mark (point or comma). An ambiguous column takes the
+    /// mark that the other columns agree on.
     fn decide_numbers(&mut self, columns: &Columns) -> Result<(), (u64, String)> {
         let decided = self.numbers.values().map(Candidates::fitting).filter(|it| it.len() == 1);
         let mut decided: Vec<DecimalMark> = decided.flatten().copied().collect();

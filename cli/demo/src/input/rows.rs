@@ -19,12 +19,12 @@ const HEAD_LINES_MAX: usize = 50;
 /// The maximum number of distinct NDJSON keys that become columns.
 const KEYS_MAX: usize = 1000;
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// A sentinel after the last line. Text has no NUL bytes, so a cell that contains it has an
-/// unclosed quote.
+/// A sentinel line fed to the CSV parser at the end of the file, to detect an unclosed quote. Text
+/// has no NUL bytes, so only such a quote can make it part of a cell.
 const END: &str = "\0";
 const UNCLOSED_QUOTE: &str = "a quote is never closed; close or remove it";
 
-/// What kind of file it is.
+/// The input file's format: CSV or NDJSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Layout {
     Csv { delimiter: u8, lines_above_header: usize },
@@ -32,7 +32,8 @@ pub(super) enum Layout {
 }
 
 impl Layout {
-    /// Finds the line and the delimiter that give the header with the highest `score`.
+    /// Detects whether a file is NDJSON or CSV. For CSV, picks the header line and the delimiter
+    /// whose column names get the highest `score`.
     pub(super) fn detect(
         path: &Path,
         score: impl Fn(&[String]) -> usize,
@@ -70,8 +71,8 @@ impl Layout {
             let record = csv_reader(*delimiter, text.as_bytes()).into_records().next();
             let names = record.and_then(Result::ok).map(|it| cells(&it)).unwrap_or_default();
             let words = names.iter().filter(|name| name.starts_with(char::is_alphabetic));
-            // A single known column name, such as "Total", scores the same as none, because it also
-            // occurs outside the header.
+            // Do not prefer a line as the header for just one known column name, because a word
+            // such as "Total" also occurs in other lines.
             (score(&names).max(1), words.count())
         });
         let (lines_above_header, delimiter) = best.unwrap_or((0, b','));
@@ -97,7 +98,7 @@ pub(super) enum Cell {
 /// Reads rows one after the other.
 pub(super) struct Rows {
     source: Source,
-    /// The header, or the keys of all objects.
+    /// The column names: the CSV header, or the keys of all NDJSON objects.
     pub names: Vec<String>,
     /// The row that [`Rows::peek`] read.
     peeked: Option<Row>,

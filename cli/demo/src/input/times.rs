@@ -55,7 +55,7 @@ pub(super) enum TimeFormat {
     Unix,
     /// Days since 30 December 1899, as a spreadsheet stores them.
     Serial,
-    /// A date in this format, and perhaps a time of day.
+    /// A date that matches this `strptime` pattern, optionally followed by a time of day.
     Date(&'static str),
 }
 
@@ -97,7 +97,7 @@ impl Format for TimeFormat {
         let number = || text.replace(',', ".").parse::<f64>().ok();
         let (unix_ms, has_time_of_day) = match self {
             Self::Instant => (text.parse::<Timestamp>().ok()?.as_millisecond(), true),
-            // Eleven digits of seconds reach the year 5138; more are milliseconds.
+            // Read up to 11 digits as seconds (enough for the year 5138), and more as milliseconds.
             Self::Unix => match number()? {
                 seconds @ 1e8..1e11 => ((seconds * 1000.0).round() as i64, true),
                 milliseconds @ 1e11..1e13 => (milliseconds as i64, true),

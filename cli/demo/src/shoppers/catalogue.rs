@@ -184,7 +184,8 @@ pub(super) struct Catalogue {
 }
 
 impl Catalogue {
-    /// Builds the catalogue. Names and companions are fixed; prices and popularity are random.
+    /// Builds the catalogue. Names and related products are fixed; prices and popularity are
+    /// random.
     pub(super) fn new(random: &mut StdRng) -> Catalogue {
         let mut products = Vec::new();
         for (category, companion_category, offers) in &CATEGORIES {

@@ -56,10 +56,10 @@ struct Customer {
     country: &'static str,
     devices: Vec<String>,
     category: &'static str,
-    /// Their typical spending, relative to the average.
+    /// The customer's typical spending, relative to the average customer's.
     generosity: f64,
     sleeps_at_night: bool,
-    /// The amounts they paid so far: how many, and their mean.
+    /// The number of purchases that the customer has made, over which `mean_amount` is averaged.
     purchases: u32,
     mean_amount: f64,
 }
@@ -87,7 +87,7 @@ pub struct Shoppers {
     stolen: [u64; Pattern::ALL.len()],
 }
 
-/// What was generated so far.
+/// The numbers of purchases, frauds and abandoned carts generated so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
     /// Purchases, fraud included.
@@ -145,7 +145,8 @@ impl Shoppers {
         }
     }
 
-    /// What was generated so far, events still to come included.
+    /// The numbers of purchases, frauds and abandoned carts generated, including those scheduled
+    /// but not yet emitted.
     pub fn counts(&self) -> Counts {
         self.counts
     }

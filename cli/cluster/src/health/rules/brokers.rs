@@ -25,8 +25,8 @@ impl Rules<'_> {
         };
         let down = ids(&is_down);
         if down.len() == status.brokers.len() {
-            // Do not report remote brokers as down if they rejected the metadata store: they run,
-            // but return an empty broker list.
+            // Skip this finding for a remote cluster with a metadata store problem: its brokers may
+            // be running, but return an empty broker list.
             if status.is_local || status.store_problem.is_none() {
                 self.add(Failing, Subject::Brokers, "no broker is running");
             }
@@ -73,8 +73,9 @@ impl Rules<'_> {
         ] {
             self.add_servers(Degraded, Subject::Brokers, &ids, verbs);
         }
-        // Find brokers whose controlled shutdown we could not detect: they do not report it, and
-        // the missing broker epoch shows that we lack the controllers' metadata.
+        // Find the brokers that cannot be checked for a shutdown caused by a full disk. Before
+        // Janus 0.3.0, only the controllers' metadata shows such a shutdown, and a missing broker
+        // epoch means that we could not read that metadata.
         let unreported = ids(&|it| {
             it.state == BrokerState::Running
                 && it.epoch.is_none()
@@ -137,7 +138,8 @@ impl Rules<'_> {
         };
         let lost = seen.bootstrap.iter().filter(|it| contact(&seen.brokers, it).is_lost());
         let unknown = Vec::from_iter(lost.clone().filter(|it| !is_known(it)));
-        // An unknown address may be an alias of a broker that is already reported as unreachable.
+        // Warn only if more bootstrap addresses than known brokers are unreachable. Otherwise the
+        // unknown addresses may be aliases of brokers that are already reported.
         let reported = status.brokers.iter().filter(|it| it.contact != Contact::Responding).count();
         if unknown.is_empty() || status.brokers.is_empty() || lost.count() <= reported {
             return;
@@ -220,8 +222,8 @@ impl Rules<'_> {
             let what = format!("stopped replicating {}", some(halted));
             add(Failing, what, Some("the leader lacks committed records"));
         }
-        // The cluster is failing, because a replica stays offline only while it is, or may become,
-        // the leader.
+        // Report offline replicas as `Failing`, because a replica stays offline only while it is,
+        // or may become, the partition's leader.
         if !offline.is_empty() {
             add(Failing, format!("has no usable log of {}", some(offline)), None);
         }
@@ -270,7 +272,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Names the brokers whose logs keep partitions without a leader until an operator acts.
+    /// Reports brokers that block a leader election until an operator acts, because their replicas
+    /// are offline or may hold committed records that the other replicas lack.
     pub(super) fn blocked_elections(&mut self) {
         let seen = self.seen;
         let Some(view) = &seen.view else { return };

@@ -29,7 +29,7 @@ struct Rules<'a> {
     unchecked: Vec<Unchecked>,
 }
 
-/// Fills in `health`, `problems`, `reasons` and `unchecked` from the rest.
+/// Runs the health rules, and sets `health`, `problems`, `reasons` and `unchecked` in `status`.
 pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &Controllers) {
     let mut rules = Rules { status, seen, controllers, reasons: Vec::new(), unchecked: Vec::new() };
     if !rules.whole_cluster() {
@@ -129,7 +129,8 @@ impl Rules<'_> {
         });
     }
 
-    /// Returns true if a single reason explains the state of the whole cluster.
+    /// Reports a cluster-wide failure, such as no server running. Returns true if there is one, so
+    /// that the caller skips the other rules.
     fn whole_cluster(&mut self) -> bool {
         let (status, seen) = (self.status, self.seen);
         if status.is_local {
