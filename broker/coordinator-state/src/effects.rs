@@ -37,7 +37,8 @@ pub struct Write {
     pub records: Vec<Record>,
 }
 
-/// The kind of a batch.
+/// Whether a batch that a coordinator appends has plain records, transactional records or a
+/// transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Batch {
     Plain,

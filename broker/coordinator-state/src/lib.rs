@@ -24,7 +24,8 @@ pub trait Shard: Sized + Send + 'static {
     type Reply: Send + 'static;
     /// Work that the broker does for the shard, because it needs the network or is slow.
     type Call: Send + 'static;
-    /// The result of a call. It must identify the call that it belongs to.
+    /// The result of a [`Shard::Call`], work that the broker does for the shard. It must identify
+    /// the call that it belongs to.
     type Outcome: Send + 'static;
     /// Why a record cannot be decoded.
     type ReplayError: std::error::Error;
@@ -101,10 +102,10 @@ pub trait Shard: Sized + Send + 'static {
     fn reject(request: &Self::Request, rejection: Rejection) -> Self::Reply;
 }
 
-/// The effects of one step of the shard `S`.
+/// The replies, writes and calls that a shard of type `S` asks the broker to carry out.
 pub type EffectsOf<S> = Effects<<S as Shard>::Reply, <S as Shard>::Call>;
 
-/// A record of the log.
+/// A record of the internal topic that is replayed while a coordinator loads.
 #[derive(Clone, Copy, Debug)]
 pub struct Replayed<'a> {
     pub offset: i64,

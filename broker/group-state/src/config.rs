@@ -60,7 +60,8 @@ pub struct ConsumerConfig {
     pub regex_refresh_interval_ms: i64,
     /// The maximum number of distinct regular expressions in one group.
     pub patterns_max: usize,
-    /// A group with more partitions and subscriptions than this is assigned in the background.
+    /// The maximum number of partitions plus subscriptions for which the assignor runs inline. For
+    /// a larger group it runs on a background thread.
     pub inline_assignment_max: usize,
 }
 

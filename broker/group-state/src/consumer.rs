@@ -52,23 +52,23 @@ pub(crate) struct ConsumerGroup {
     assigning: Option<JobId>,
     /// Monotonic time of the last target assignment.
     assigned_ms: Option<i64>,
-    /// The latest evaluation of each regular expression.
+    /// For each subscription regex, the state of the latest search for matching topics.
     refreshes: BTreeMap<Name, Refresh>,
     /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
     member_removed_ms: Option<i64>,
-    /// By member id, the last member epoch in which it owned partitions of a deleted topic. Known
-    /// only if it revoked them on this coordinator.
+    /// For each member id, the last member epoch in which that member owned partitions of a deleted
+    /// topic. A member has an entry only if it revoked those partitions on this coordinator.
     deleted_topic_epochs: BTreeMap<Name, i32>,
 }
 
 /// Determines what a group reverts to if its next write fails.
 #[derive(Debug)]
 pub(crate) enum Origin {
-    /// The group is in the log, and reverts to its replicated state.
+    /// The group has records in the log, so a failed write reverts it to its replicated state.
     Stored,
-    /// The group is not in the log yet, and is removed.
+    /// The group has no record in the log yet, so a failed write removes it.
     New,
-    /// The group is being upgraded from this classic group, and reverts to it.
+    /// The group is being upgraded from this classic group, which a failed write restores.
     Upgraded(Box<Group>),
 }
 

@@ -38,16 +38,17 @@ pub(crate) struct InFlight {
 /// A group transition that is deferred until a write completes.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The group becomes stable with this assignment, if it is still completing this generation.
+    /// The write stores the leader's assignment. Once it is replicated, the group becomes Stable,
+    /// provided that the group is still in CompletingRebalance for this generation.
     Assigned { group_id: Name, generation_id: i32, assignments: BTreeMap<Name, Bytes> },
     /// A static member rejoined without a rebalance. It gets its JoinGroup response, or the member
     /// that it replaced is restored.
     Replaced(Replacement),
-    /// The changes of this consumer group take effect, or are undone.
+    /// The write stores changes to the named consumer group. They are undone if it fails.
     ConsumerGroup(Name),
 }
 
-/// A static member that replaced its previous incarnation without a rebalance.
+/// A restarted static member that took over from its old member id without a rebalance.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub(crate) group_id: Name,
@@ -157,8 +158,8 @@ impl Context {
         self.writes.remove(&id)
     }
 
-    /// Takes the waiting requests and the outcome from a write that timed out. Its offsets stay
-    /// staged until the write completes.
+    /// Takes the requests and the group transition that wait for a timed-out write. The write's
+    /// offset commits remain pending until it succeeds or fails.
     pub(crate) fn expire_write(&mut self, id: WriteId) -> InFlight {
         let Some(write) = self.writes.get_mut(&id) else { return InFlight::default() };
         let outcome = match &write.outcome {

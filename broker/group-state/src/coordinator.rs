@@ -20,10 +20,12 @@ use crate::request::{Join, Leave, Request, Sync};
 use crate::timers::Timer;
 use crate::{Effects, Moment, Name, ReplyToken, Shard, WriteError, WriteId, records};
 
-/// One shard of the group coordinator. The crate documentation describes how it is driven.
+/// The group coordinator for one partition of `__consumer_offsets` (a shard). The crate
+/// documentation describes how the broker drives it.
 #[derive(Debug)]
 pub struct Coordinator {
-    /// The classic groups, including those that only store offsets. No id is in both maps.
+    /// The classic groups, including those that only store offsets. A group id is never both here
+    /// and in `consumer_groups`.
     pub(crate) groups: BTreeMap<Name, Group>,
     pub(crate) consumer_groups: BTreeMap<Name, ConsumerGroup>,
     /// Groups whose tombstones are in flight. They are restored if the write fails.
@@ -206,7 +208,8 @@ impl Shard for Coordinator {
         self.metadata_changed(moment)
     }
 
-    /// Each consumer group checks the new metadata on its next heartbeat.
+    /// Notes that the cluster metadata has changed. Each consumer group checks it on its next
+    /// heartbeat.
     fn metadata_changed(&mut self, _: &Moment<'_>) -> Effects {
         self.context.metadata_version += 1;
         self.context.take_effects()

@@ -19,7 +19,7 @@ use crate::{Name, ReplyToken, records};
 /// The bytes of a tombstone besides its names: lengths, partition, attributes and deltas.
 const TOMBSTONE_OVERHEAD: usize = 32;
 
-/// The deletions of one write.
+/// The offsets and groups to delete with one batch of tombstones.
 #[derive(Default)]
 struct Tombstones {
     offsets: Vec<OffsetKey>,
@@ -118,8 +118,9 @@ impl Coordinator {
         })
     }
 
-    /// Deletes the offsets of deleted topics, even if new topics have their names. The offsets of a
-    /// topic that may yet be restored stay until they expire. Their topic id hides them meanwhile.
+    /// Deletes the committed offsets of deleted topics, even if a topic was recreated under the
+    /// same name. If a metadata recovery may have lost the topic, it can still be restored, so its
+    /// offsets stay until they expire. Their stored topic id hides them from clients meanwhile.
     pub(crate) fn delete_offsets_of_deleted_topics(&mut self, cluster: &dyn Cluster) {
         let mut tombstones = Tombstones::default();
         let mut lost = BTreeMap::new();

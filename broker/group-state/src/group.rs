@@ -282,8 +282,8 @@ impl Group {
         let member = self.members.get_mut(member_id).expect("only members wait");
         match member.join.replace(token) {
             None => self.joined += 1,
-            // The member sent JoinGroup again. The first connection is probably closed, but every
-            // request needs a response.
+            // The member sent JoinGroup again, so fail its earlier request. That connection is
+            // probably closed, but every request needs a response.
             Some(previous) => {
                 let reply = JoinReply::failed(member.id.clone(), GroupError::RebalanceInProgress);
                 context.reply(previous, Reply::Join(reply));

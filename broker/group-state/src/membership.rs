@@ -159,8 +159,8 @@ impl Group {
         self.renew_session(context, &member_id);
         self.update_and_park_join(context, &member_id, &join.protocols, &join, token);
         match self.state {
-            // The leader may be assigning partitions to the old member id, so the new id needs
-            // another rebalance to receive any.
+            // Start another rebalance: the leader may be assigning partitions to the old member id,
+            // so the new id would receive none.
             State::CompletingRebalance => {
                 let reason = reason("a static member rejoined", join.reason.as_ref());
                 self.prepare_rebalance(context, &reason);

@@ -50,7 +50,7 @@ type Partitions<V> = BTreeMap<i32, V>;
 #[derive(Debug)]
 struct OffsetMap<V>(BTreeMap<Name, BTreeMap<Name, Partitions<V>>>);
 
-/// The staged values of one offset, in log order. `None` is a tombstone.
+/// A group's unreplicated offset commits for one partition, in log order. `None` is a tombstone.
 type Staged = Vec<(WriteId, Option<CommittedOffset>)>;
 
 /// The committed, staged and transactional offsets of all groups of a shard.
@@ -142,7 +142,8 @@ impl Offsets {
         self.committed.group(group_id)
     }
 
-    /// The latest appended value, and the values that open transactions may still commit.
+    /// A group's offset commits for one partition: those pending in open transactions, and the
+    /// latest other one, replicated or not.
     pub(crate) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &CommittedOffset> {
         let OffsetKey { group_id, topic, partition } = key;
         let pending = self.pending.get(group_id, topic, *partition).into_iter().flatten();
@@ -181,7 +182,7 @@ impl Offsets {
         self.staged.group(group_id).filter_map(|(_, _, staged)| Some(staged.last()?.0)).max()
     }
 
-    /// Stores a replicated record that is not part of a transaction.
+    /// Applies a replicated, non-transactional offset commit or tombstone.
     pub(crate) fn apply(
         &mut self,
         write: WriteId,
@@ -226,7 +227,8 @@ impl Offsets {
         }
     }
 
-    /// Stages a value until its write is replicated.
+    /// Stores an offset commit or tombstone that stays hidden from OffsetFetch until it is
+    /// replicated.
     pub(crate) fn stage(
         &mut self,
         write: WriteId,
@@ -236,14 +238,15 @@ impl Offsets {
         self.staged.entry(key).or_default().push((write, value));
     }
 
-    /// Commits the staged values of `write` and of earlier writes, once `write` is replicated.
+    /// Makes the offset commits of `write` and of earlier writes visible to OffsetFetch, once
+    /// `write` is replicated.
     pub(crate) fn commit(&mut self, write: WriteId, key: &OffsetKey) {
         for (_, value) in self.unstage(key, |staged| staged <= write) {
             self.apply(write, key, value);
         }
     }
 
-    /// Discards the staged values of a write that never reached the log.
+    /// Discards the unreplicated offset commits of a write that never reached the log.
     pub(crate) fn abort(&mut self, write: WriteId, key: &OffsetKey) {
         self.unstage(key, |staged| staged == write);
         self.discard_pending(write, key);

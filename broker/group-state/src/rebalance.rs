@@ -334,12 +334,12 @@ impl Group {
     }
 }
 
-/// Why a static member's replacement is not confirmed.
+/// Why the write of a restarted static member's new member id did not succeed.
 pub(crate) enum ReplaceError {
-    /// The write is not in the log, so the replaced member is restored.
+    /// The group record with the new member id was not appended, so the old member is restored.
     Failed(GroupError),
-    /// The write is in the log, but was not replicated in time. The client rejoins and gets another
-    /// member id.
+    /// The group record with the new member id was appended, but not replicated in time. The client
+    /// rejoins and gets another member id.
     TimedOut,
 }
 

@@ -34,7 +34,7 @@ pub enum RecordError {
     /// The value cannot be decoded as the type that the key indicates.
     #[error("cannot decode the value of a __consumer_offsets record: {0}")]
     Value(DecodeError),
-    /// The record could not be encoded again, for example as a tombstone.
+    /// A decoded string is too long to be written back, for example in the record's tombstone.
     #[error("a __consumer_offsets record has a string that is too long: {0}")]
     Oversized(EncodeError),
 }

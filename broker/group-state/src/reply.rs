@@ -7,7 +7,8 @@ use kafka::messages::consumer_group_describe;
 use crate::request::LeavingMember;
 use crate::{Name, Partitions, TopicPartitions, WriteError};
 
-/// The reply to the [`Request`](crate::Request) of the same name.
+/// The group coordinator's reply. Each variant belongs to the [`Request`](crate::Request) variant
+/// of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// The new generation, or the error of the JoinGroup.
@@ -16,15 +17,15 @@ pub enum Reply {
     Sync(Result<Synced, GroupError>),
     /// Succeeds if the member is in the current generation and need not rejoin.
     Heartbeat(Result<(), GroupError>),
-    /// The result for each member.
+    /// The result of LeaveGroup for each member.
     Leave(Result<Vec<LeftMember>, GroupError>),
-    /// The result for each partition.
+    /// The result of the offset commit for each partition.
     CommitOffsets(Vec<TopicPartitions<PartitionResult>>),
     /// The committed offsets.
     FetchOffsets(Result<Vec<TopicPartitions<FetchedOffset>>, GroupError>),
-    /// The result for each partition.
+    /// The result of OffsetDelete for each partition.
     DeleteOffsets(Result<Vec<TopicPartitions<PartitionResult>>, GroupError>),
-    /// The result for each group.
+    /// The result of DeleteGroups for each group.
     DeleteGroups(Vec<(Name, Result<(), GroupError>)>),
     /// The description of each requested group.
     DescribeGroups(Vec<(Name, Result<DescribedGroup, GroupError>)>),
@@ -63,7 +64,7 @@ pub struct Joined {
     pub generation_id: i32,
     /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Name>,
-    /// The selected protocol.
+    /// The protocol selected for the group. For consumers, this is the assignor's name.
     pub protocol_name: Option<Name>,
     /// The id of the member that computes the assignment.
     pub leader: Name,
@@ -88,7 +89,7 @@ pub struct JoinedMember {
 pub struct Synced {
     /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Name>,
-    /// The selected protocol.
+    /// The protocol selected for the group. For consumers, this is the assignor's name.
     pub protocol_name: Option<Name>,
     /// The member's assignment, which is opaque to the coordinator.
     pub assignment: Bytes,

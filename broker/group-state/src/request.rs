@@ -60,8 +60,8 @@ pub struct ConsumerHeartbeat {
     pub client_host: Name,
     pub rebalance_timeout_ms: Option<i32>,
     pub topics: Option<TopicNames>,
-    /// A regular expression that the broker has validated. The empty string removes the previous
-    /// one.
+    /// The subscription's topic regex, which the broker has already validated. The empty string
+    /// removes the member's previous regex.
     pub pattern: Option<Name>,
     pub assignor: Option<Name>,
     /// The partitions that the member is consuming.
@@ -188,7 +188,7 @@ pub struct LeavingMember {
 /// An OffsetCommit or TxnOffsetCommit request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommitOffsets {
-    /// The group; may be the empty string, as in Kafka.
+    /// The group id. As in Kafka, it may be the empty string.
     pub group_id: Name,
     /// The generation or the member epoch; -1 from clients that do not use group membership.
     pub generation_id: i32,
@@ -238,7 +238,7 @@ pub struct CommitPartition {
 /// One group of an OffsetFetch request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchOffsets {
-    /// The group; may be the empty string, as in Kafka.
+    /// The group id. As in Kafka, it may be the empty string.
     pub group_id: Name,
     /// The partitions to fetch; `None` requests all offsets of the group.
     pub topics: Option<Vec<TopicPartitions<i32>>>,
@@ -257,7 +257,7 @@ pub struct DeleteOffsets {
     pub topics: Vec<TopicPartitions<i32>>,
 }
 
-/// Groups to describe.
+/// A DescribeGroups request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeGroups {
     pub group_ids: Vec<Name>,
@@ -266,7 +266,7 @@ pub struct DescribeGroups {
     pub api_version: i16,
 }
 
-/// Groups to list.
+/// The filters of a ListGroups request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListGroups {
     /// The states to list, case-insensitive; empty means all (KIP-518).
@@ -328,7 +328,8 @@ impl Request {
         }
     }
 
-    /// For a request about membership: the group, and the member whose session it renews.
+    /// Returns the group id of a join, sync, heartbeat or leave request, and the id of the member
+    /// whose session the request renews, if any. `None` for other requests.
     pub(crate) fn membership(&self) -> Option<(&Name, Option<&Name>)> {
         match self {
             Self::Join(Join { group_id, member_id, .. })
@@ -351,8 +352,8 @@ impl Request {
             | Self::DeleteOffsets(_)
             | Self::WriteMarker(_)
             | Self::DeleteGroups(_) => true,
-            // Only a joining heartbeat counts. Existing members must keep their sessions, and their
-            // group has at most one write in flight anyway.
+            // Count a heartbeat as a write only if it joins the group. Existing members must keep
+            // their sessions, and their group has at most one write in flight anyway.
             Self::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch == JOIN_EPOCH,
             // LeaveGroup frees resources, so the limit on writes in flight never rejects it.
             Self::Leave(_)

@@ -1,4 +1,4 @@
-//! Tests of both group protocols, as one program.
+//! The test binary for the classic and consumer group protocols.
 
 mod consumer;
 mod scripts;

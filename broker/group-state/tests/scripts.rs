@@ -209,7 +209,7 @@ impl ScriptRunner {
         self.coordinator.as_mut().expect("the shard is loaded")
     }
 
-    /// Runs one step of the shard at the current time.
+    /// Calls `step` on the coordinator with the script's current time.
     fn step<T>(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> T) -> T {
         let cluster = Topics(&self.topics);
         let (monotonic_ms, wall_ms) = (self.now_ms, self.now_ms + self.wall_offset_ms);
@@ -495,7 +495,7 @@ fn lengthen(id: &str) -> String {
     }
 }
 
-/// The inverse of `lengthen`, applied to every UUID in a text.
+/// Abbreviates every UUID in `text` to its number, as in the member id `a-1`.
 fn shorten(text: &str) -> String {
     (0..40).rev().fold(text.to_owned(), |text, number| {
         text.replace(&Uuid::from_u128(number).to_string(), &number.to_string())

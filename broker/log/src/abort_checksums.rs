@@ -16,7 +16,7 @@ const FILE_NAME: &str = "janus-txnindex-checksums";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Checksum {
     base_offset: i64,
-    /// The checksum covers the entries of the markers below this offset.
+    /// The checksum covers the transaction index entries whose abort markers are below this offset.
     end_offset: i64,
     value: u32,
 }

@@ -20,7 +20,7 @@ const BLOCK_ENTRIES: usize = 120;
 pub struct AbortedTransaction {
     pub producer_id: i64,
     pub first_offset: i64,
-    /// The offset of the marker.
+    /// The offset of the transaction's abort marker.
     pub last_offset: i64,
     /// Every transaction that started below this offset was complete once the marker was written.
     /// Only Kafka reads this field.
@@ -89,7 +89,7 @@ impl AbortIndex {
         }
     }
 
-    /// The offset after the last marker, or 0.
+    /// The offset after the last abort marker in this index, or 0 if the index is empty.
     pub(crate) fn end_offset(&self) -> i64 {
         let recent = self.recent.last().map(|entry| entry.last_offset + 1);
         recent.or(self.blocks.last().map(|block| block.offsets.end)).unwrap_or(0)
@@ -182,8 +182,8 @@ impl AbortIndex {
         self.blocks_in(offsets).next().is_some()
     }
 
-    /// Adds the entries on disk that overlap the offsets and that [`Self::find_recent`] does not
-    /// cover.
+    /// Appends to `found` the aborted transactions in the index file that overlap `offsets`. Omits
+    /// the entries cached in memory, which [`Self::find_recent`] returns.
     pub(crate) fn find_in_file(
         &self,
         file: &DiskFile,

@@ -21,17 +21,18 @@ pub struct AbortLookup {
 }
 
 impl AbortLookup {
-    /// Whether the lookup has no aborts to search, so that [`Self::execute`] always returns none.
+    /// Whether there is no transaction index to search, so [`Self::execute`] finds nothing.
     pub fn is_empty(&self) -> bool {
         self.indexes.is_empty()
     }
 
-    /// Whether [`Self::execute`] may block.
+    /// Whether [`Self::execute`] may block to read a transaction index file.
     pub fn reads_disk(&self) -> bool {
         self.indexes.iter().any(|(_, file)| file.is_some())
     }
 
-    /// The aborted transactions in a part of the planned range, in the order of their markers.
+    /// Returns the aborted transactions that overlap `offsets`, ordered by marker offset. `offsets`
+    /// must be within the range for which this lookup was planned.
     pub fn execute(&self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>, StorageError> {
         let mut found = Vec::new();
         for (index, file) in &self.indexes {
@@ -47,7 +48,8 @@ impl AbortLookup {
 }
 
 impl Log {
-    /// Plans the lookup for a read that was just planned from the offset `from`.
+    /// Plans the lookup of the aborted transactions that overlap `read`, which starts at offset
+    /// `from`.
     pub fn plan_abort_lookup(&self, from: i64, read: &Read) -> Result<AbortLookup, StorageError> {
         let end_offset = match read {
             Read::Tail(chunks)

@@ -32,7 +32,7 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
-/// The role in which a replica appends.
+/// Whether a replica appends as the leader or as a follower.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
     Leader,

@@ -21,7 +21,7 @@ struct Free {
     bytes: usize,
 }
 
-/// A buffer that returns to its pool when the last reference to its bytes is dropped.
+/// A read buffer that returns to its pool when the last reference to its bytes is dropped.
 struct Pooled {
     buffer: Vec<u8>,
     pool: Arc<BufferPool>,

@@ -13,7 +13,8 @@
 //! offset. A tombstone is retained for `delete.retention.ms` after the first cleaning that saw it,
 //! so that slow consumers still read it; the batch stores this delete horizon (KIP-534). A batch
 //! that holds the last sequence number of a known producer is retained even if it becomes empty,
-//! and so is the last batch of each cleaned segment, which therefore ends where the next one starts.
+//! and so is the last batch of each cleaned segment, which therefore ends where the next one
+//! starts.
 //!
 //! Cleaning stops at the last stable offset. Aborted records are removed and supersede nothing. A
 //! marker whose transaction has no batch left expires like a tombstone. Neither is removed while
@@ -49,7 +50,7 @@ use crate::shared::FileId;
 /// How much of a compacted log could be cleaned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cleanable {
-    /// Where the last cleaning ended.
+    /// The first offset that is not compacted yet, where the last cleaner run ended.
     pub first_dirty_offset: i64,
     /// Records at or above this offset may not be cleaned yet.
     pub first_uncleanable_offset: i64,
@@ -92,7 +93,8 @@ pub enum CleanError {
         directory.display()
     )]
     NoSpace { directory: PathBuf, needed: u64, free: u64 },
-    /// A batch cannot be decoded. The log cannot be cleaned until that batch is repaired or deleted.
+    /// A batch cannot be decoded. The log cannot be cleaned until that batch is repaired or
+    /// deleted.
     #[error("{} at byte {position}: {error}", path.display())]
     Corrupt { path: PathBuf, position: u64, error: BatchError },
 }
@@ -114,11 +116,11 @@ impl From<ScanError> for CleanError {
     }
 }
 
-/// A sealed segment to be copied.
+/// A sealed segment that the cleaner reads and compacts.
 #[derive(Debug)]
 struct Source {
     base_offset: i64,
-    /// Base offset of the segment after it.
+    /// The base offset of the next segment in the log.
     end_offset: i64,
     file_id: FileId,
     file: PlannedFile,
@@ -142,7 +144,7 @@ struct ActiveProducer {
 pub struct CleanPlan {
     home: Home,
     config: LogConfig,
-    /// The segments that have not been copied yet.
+    /// The segments that the cleaner has yet to compact in this run.
     sources: VecDeque<Source>,
     cleanable: Cleanable,
     producers: HashMap<i64, ActiveProducer>,
@@ -163,7 +165,7 @@ pub struct Cleaned {
     pub(crate) reason: Reason,
 }
 
-/// What a cleaning read and kept.
+/// Statistics on how much data one cleaner run read and retained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanStatistics {
     pub bytes_read: u64,
@@ -262,7 +264,8 @@ impl Log {
         })
     }
 
-    /// Swaps a new segment in. Sync the log's directory before the next call.
+    /// Replaces old segments with the compacted or repaired segment that was built from them. Sync
+    /// the log's directory before the next call.
     pub fn replace_segments(&mut self, cleaned: Cleaned) -> Result<(), CleanError> {
         let is_current = !self.has_failed && cleaned.truncations == self.truncations;
         let range = self.range_of(&cleaned.sources).filter(|_| is_current);
@@ -303,8 +306,8 @@ impl Log {
         Ok(())
     }
 
-    /// Ends a cleaning whose segments are all durably replaced. Returns the first dirty offset for
-    /// the next one.
+    /// Records how far the log is compacted, once a cleaner run has durably replaced all its
+    /// segments. Returns the first dirty offset for the next run.
     pub fn finish_cleaning(&mut self, cleaning: &Cleaning<'_>) -> Result<i64, CleanError> {
         let end_offset = cleaning.cleaned_offset(self.truncations).ok_or(CleanError::Superseded)?;
         let compacted = self.compaction_offsets().compacted.max(end_offset);

@@ -13,7 +13,8 @@ const PURGED: &str = "janus-purged-offset";
 const COMPACTED: &str = "janus-compacted-offset";
 const COPIED_GAPS: &str = "janus-copied-gaps";
 
-/// How far a log was compacted. Decides whether it may be combined with another replica's records.
+/// How far a log was compacted, and how far its tombstones were removed. Replicas compare these
+/// offsets to decide whether one may take records from the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionOffsets {
     /// The offset up to which the log is compacted. No record below it is aborted, or superseded by
@@ -24,14 +25,14 @@ pub struct CompactionOffsets {
 }
 
 impl CompactionOffsets {
-    /// Reads the offsets of a closed log.
+    /// Reads the compaction offsets from the directory of a log that is not open.
     pub(crate) fn read(directory: &Path) -> Result<Self, StorageError> {
         let read = |name| disk::read_offset(&directory.join(name)).map(Option::unwrap_or_default);
         Ok(Self { compacted: read(COMPACTED)?, purged: read(PURGED)? })
     }
 
-    /// Whether this log may have removed a tombstone or marker at or above `from`, while the
-    /// `other` replica still has a record that it applies to.
+    /// Whether this log may have removed a tombstone or transaction marker, at or above `from`,
+    /// that the `other` replica still needs because it has not compacted that far.
     pub(crate) fn has_outrun(self, other: Self, from: i64) -> bool {
         from < self.purged && other.compacted.max(other.purged) < self.purged
     }
@@ -70,8 +71,9 @@ impl CompactionState {
         let Some(checkpointed) = checkpointed.filter(|it| *it > state.offsets.compacted) else {
             return Ok((state, checkpointed));
         };
-        // The cleaner checkpoint is ahead of the stored compacted offset. Either Kafka or an older
-        // release has compacted the log (checked here), or a repair has lowered that offset.
+        // The cleaner checkpoint is ahead of the log's own compacted offset. Check whether Kafka or
+        // an older release has compacted the log. If not, a repair has lowered the log's own
+        // offset.
         if state.contiguous_from.is_none() || !listing.has(COMPACTED) {
             state.foreign_cleaned = Some(checkpointed);
         }
@@ -81,9 +83,9 @@ impl CompactionState {
         Ok((state, Some(cleaned_offset)))
     }
 
-    /// Accepts the cleaner checkpoint of a log that Kafka or an older release has compacted. Call
-    /// it once the checkpoint is known not to be stale. Neither records which tombstones and
-    /// markers it removed, so any below the checkpoint may be gone.
+    /// Accepts the cleaner checkpoint of a log that Kafka or an older release has compacted. Those
+    /// programs do not record which tombstones and markers they removed, so assume that any below
+    /// the checkpoint may be gone. The caller must first verify that the checkpoint is not stale.
     pub(crate) fn adopt(&mut self, directory: &Path, cleaned_offset: i64, end_offset: i64) {
         self.offsets.compacted = self.offsets.compacted.max(cleaned_offset);
         let Some(foreign) = self.foreign_cleaned.take().filter(|it| *it <= end_offset) else {
@@ -116,13 +118,15 @@ impl CompactionState {
         Ok(())
     }
 
-    /// Whether the segment with this base offset must end where the next one starts.
+    /// Whether the segment at `base_offset` is known to have ended exactly at the next segment's
+    /// base offset, so that a gap there means lost records.
     pub(crate) fn is_contiguous(&self, base_offset: i64) -> bool {
         self.contiguous_from.is_some_and(|from| base_offset >= from)
     }
 
-    /// Records that each segment from `base_offset` on ends where the next one starts, unless such
-    /// an offset is already recorded. Call it before rolling that segment.
+    /// Records that there are no offset gaps between the segments from `base_offset` on. Does
+    /// nothing if `contiguous_from` is already set. Call it before rolling the segment at
+    /// `base_offset`.
     pub(crate) fn seal(&mut self, directory: &Path, base_offset: i64) -> Result<(), StorageError> {
         match self.contiguous_from {
             None => self.set_contiguous_from(directory, Some(base_offset)),
@@ -130,7 +134,8 @@ impl CompactionState {
         }
     }
 
-    /// Durably accepts gaps after the segments that start below `offset`.
+    /// Durably records that a segment that starts below `offset` may be followed by an offset gap,
+    /// so that such a gap is not reported as lost records.
     pub(crate) fn allow_gaps_below(
         &mut self,
         directory: &Path,
@@ -152,8 +157,9 @@ impl CompactionState {
         Ok(())
     }
 
-    /// Durably sets [`CompactionOffsets::compacted`]. Other replicas remove tombstones below it, and
-    /// a log that had forgotten it could no longer be repaired from theirs.
+    /// Persists the offset up to which this log is compacted. It must survive a crash: other
+    /// replicas remove tombstones below this offset, and could then no longer repair a log that
+    /// appears to be less compacted.
     pub(crate) fn set_compacted(
         &mut self,
         directory: &Path,

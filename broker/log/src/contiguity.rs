@@ -1,12 +1,14 @@
-//! Names the marker file that records from which offset a log has no gaps between segments.
+//! Builds and parses the name of the `janus-contiguous-from-<offset>` file. From that offset on, a
+//! log has no gaps between its segments.
 
 use std::path::{Path, PathBuf};
 
-/// The prefix of the marker file's name. The offset follows it, so that a segment roll has no file
-/// contents to sync.
+/// The name prefix of the file that records from which offset segments have no gaps between them.
+/// The offset is part of the name, so that a segment roll has no file contents to sync.
 const CONTIGUOUS_FROM: &str = "janus-contiguous-from-";
-/// The marker file's suffix. It makes Kafka and older releases delete the marker when they open the
-/// log, as intended: their cleaners can leave gaps between segments.
+/// The suffix of the `janus-contiguous-from-<offset>` file, which promises that later segments have
+/// no gaps between them. The suffix makes Kafka and older releases delete the file when they open
+/// the log, because their cleaners can leave such gaps.
 const CONTIGUOUS_SUFFIX: &str = ".deleted";
 
 pub(crate) fn marker_path(directory: &Path, offset: i64) -> PathBuf {

@@ -91,7 +91,7 @@ impl TailCopy {
 #[derive(Debug)]
 pub(crate) struct Listing {
     entries: Vec<DirectoryEntry>,
-    /// Segments were being deleted when the last process ended.
+    /// Whether segments were being deleted when the broker last stopped.
     pub(crate) was_deleting: bool,
 }
 
@@ -125,7 +125,8 @@ impl Listing {
         self.entries.iter().filter_map(|entry| TailCopy::parse(&entry.name)).collect()
     }
 
-    /// Reads a file that contains one offset. A malformed file yields 0, which covers the whole log.
+    /// Reads the offset stored in the file `name`, or `None` if there is no such file. A malformed
+    /// file yields 0, so that whatever the offset marks applies to the whole log.
     pub(crate) fn offset(&self, directory: &Path, name: &str) -> Result<Option<i64>, StorageError> {
         if self.has(name) { disk::read_offset(&directory.join(name)) } else { Ok(None) }
     }
@@ -148,7 +149,8 @@ impl Listing {
         }
     }
 
-    /// The base offset of the first segment whose `.log` path is a directory.
+    /// The base offset of the first segment that is unreadable because its `.log` path is a
+    /// directory instead of a file.
     pub(crate) fn unreadable(&self) -> Option<i64> {
         let unreadable = self.entries.iter().filter(|entry| entry.is_directory);
         unreadable.filter_map(|entry| parse_name(&entry.name, "log")).min()
@@ -261,8 +263,8 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
         let removal =
             Removal::begin(&home.directory, Extent::Superseded(*swap, end), Reason::Compaction);
         if entries.iter().any(|entry| parse_name(&entry.name, "index.swap") == Some(*swap)) {
-            // The swap has renamed no file yet, so this transaction index is the old segment's.
-            // Remove it, because the cleaned segment may have none to overwrite it.
+            // No `.swap` file has been renamed yet, so the `.txnindex` is the old segment's. Remove
+            // it, because the cleaned segment may have no `.txnindex` to replace it.
             disk::remove(&segment_path(&home.directory, *swap, "txnindex"))?;
         }
         for replaced in entries.iter().filter_map(|entry| parse_name(&entry.name, "log")) {
@@ -282,7 +284,8 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
                 continue;
             };
             let swapped = path(&entry.name);
-            // An index without a `.log.swap` file belongs to a swap that was never committed.
+            // Complete the rename only if the segment has a `.log.swap` file. Otherwise the swap
+            // was never committed, so delete the index file.
             match swaps.contains(&base_offset) {
                 true => {
                     disk::rename(&swapped, &segment_path(&home.directory, base_offset, suffix))?
@@ -321,7 +324,7 @@ fn snapshots(entries: &[DirectoryEntry]) -> Vec<i64> {
     offsets
 }
 
-/// The offset in `<20 digits>.<suffix>`.
+/// Parses the offset from a file name of the form `<20 digits>.<suffix>`.
 pub(crate) fn parse_name(name: &str, suffix: &str) -> Option<i64> {
     let digits = name.strip_suffix(suffix)?.strip_suffix('.')?;
     let all_digits = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -383,7 +386,8 @@ pub(crate) fn write_checkpoint_limit(directory: &Path, offset: i64) -> Result<()
     disk::write_offset(&checkpoint_limit_path(directory), offset)
 }
 
-/// Removes the file written by [`write_checkpoint_limit`].
+/// Removes the `truncated-recovery-point` file, which overrides stale checkpoints after a
+/// truncation.
 pub(crate) fn remove_checkpoint_limit(directory: &Path) -> Result<(), StorageError> {
     disk::remove(&checkpoint_limit_path(directory))
 }

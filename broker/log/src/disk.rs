@@ -68,7 +68,7 @@ type Result<T> = std::result::Result<T, StorageError>;
 pub(crate) enum ReadMode<'a> {
     Blocking,
     Pooled(&'a Arc<BufferPool>),
-    /// Fails unless the page cache has all the bytes.
+    /// Never waits for the disk: the read fails unless all its bytes are in the page cache.
     CachedOnly(&'a Arc<BufferPool>),
 }
 
@@ -126,7 +126,7 @@ impl DiskFile {
         let mut buffer = vec![0; aligned_len + DIRECT_ALIGNMENT];
         let start = buffer.as_ptr().align_offset(DIRECT_ALIGNMENT);
         let mut filled = 0;
-        // A read that ends inside a block has reached the end of the file.
+        // Stop after a read that ends inside a block, because it has reached the end of the file.
         while filled < aligned_len && filled % DIRECT_ALIGNMENT == 0 {
             let at = position - skipped as u64 + filled as u64;
             match self.file.read_at(&mut buffer[start + filled..start + aligned_len], at)? {
@@ -303,8 +303,8 @@ pub(crate) enum PlannedFile {
 impl PlannedFile {
     const OPEN_MAX: usize = 6;
 
-    /// Wraps the file at position `index` of a plan. Only the first few files stay open; the others
-    /// are reopened by path.
+    /// Wraps the `index`-th file that a deferred operation, such as a flush, will use. Only the
+    /// first `OPEN_MAX` files stay open; the others are reopened by path.
     pub(crate) fn new(index: usize, file: Arc<DiskFile>) -> Self {
         if index < Self::OPEN_MAX { Self::Open(file) } else { Self::Closed(file.path.clone()) }
     }
@@ -316,7 +316,8 @@ impl PlannedFile {
         }
     }
 
-    /// Returns the open file, or `None` if it has been deleted since the plan was made.
+    /// Returns the file, and reopens it if it was not kept open. `None` if it must be reopened but
+    /// has been deleted.
     pub(crate) fn open(&self) -> Result<Option<Arc<DiskFile>>> {
         match self {
             Self::Open(file) => Ok(Some(file.clone())),
@@ -442,7 +443,8 @@ pub(crate) fn read_small(path: &Path) -> Result<Option<Vec<u8>>> {
     }
 }
 
-/// Reads a file that contains one offset. Returns `None` if it is missing, and 0 if it is malformed.
+/// Reads a file that contains one offset. Returns `None` if it is missing, and 0 if it is
+/// malformed.
 pub(crate) fn read_offset(path: &Path) -> Result<Option<i64>> {
     let parse = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().parse().unwrap_or(0);
     Ok(read_small(path)?.map(parse))

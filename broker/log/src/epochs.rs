@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::checkpoint::CheckpointError;
 use crate::disk::{self, DiskFile, StorageError};
 
-/// The file's name in a partition's directory.
+/// The name of the leader epoch checkpoint file in a partition's directory.
 pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 
 /// The size of a checkpoint file without epochs: two lines, the version `0` and the count `0`.
@@ -72,7 +72,8 @@ impl Epochs {
         needed
     }
 
-    /// Like [`Self::insert`], for the epoch of a batch. It is added only if it is the newest.
+    /// Adds a batch's leader epoch if it is higher than all cached epochs. Returns whether the
+    /// cache changed.
     pub(crate) fn insert_newer(&mut self, entry: EpochEntry) -> bool {
         self.last().is_none_or(|last| last.epoch < entry.epoch) && self.insert(entry)
     }

@@ -18,8 +18,8 @@ use crate::disk::{self, DiskFile, StorageError};
 use crate::log::Log;
 
 const FILE_NAME: &str = "janus-high-watermarks";
-/// A slot contains a CRC of the remaining bytes, the topic id, partition, offset, leader epoch, boot
-/// id and zero padding. Older releases write a nil boot id. No slot crosses a sector boundary.
+/// A slot contains a CRC of the remaining bytes, the topic id, partition, offset, leader epoch,
+/// boot id and zero padding. Older releases write a nil boot id. No slot crosses a sector boundary.
 const SLOT_BYTES: usize = 64;
 
 /// Topic id and partition.

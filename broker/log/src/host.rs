@@ -10,7 +10,7 @@ use uuid::Uuid;
 /// The size and free space of the file system that holds a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// 0 if the file system does not report its size. `free_bytes` is meaningless then.
+    /// The file system's size, or 0 if it reports none, in which case `free_bytes` is meaningless.
     pub total_bytes: u64,
     /// The space that this process may still use.
     pub free_bytes: u64,
@@ -27,7 +27,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// The machine that this process runs on.
+    /// The real clock, disk statistics and boot id, as opposed to simulated ones.
     pub const REAL: Self = Self { monotonic_ms, disk_space, boot_id };
 }
 

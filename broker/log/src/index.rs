@@ -12,7 +12,7 @@ use crate::disk::{DiskFile, ReadMode, StorageError};
 
 /// The number of buffered entries that triggers a write.
 const PENDING_MAX: usize = 64;
-/// Bytes that one step of a search reads.
+/// The size of the blocks in which a lookup reads an index file.
 const BLOCK_BYTES: usize = 4096;
 
 /// A fixed-size index entry. Keys increase within an index.
@@ -171,7 +171,7 @@ impl<E: IndexEntry> Index<E> {
     }
 }
 
-/// A search that may still have to read the index file.
+/// A lookup in an offset or time index: either its result, or the file that must be searched.
 #[derive(Clone, Debug)]
 pub(crate) enum Lookup<E> {
     Known(Option<E>),
@@ -209,7 +209,7 @@ fn search<E: IndexEntry>(
     key: i64,
 ) -> Result<Option<E>, StorageError> {
     let per_block = BLOCK_BYTES / E::BYTES;
-    // The last block whose first entry is not above the key, if any, is in `low..high`.
+    // Binary search for the last block whose first entry is at or below `key`.
     let (mut low, mut high) = (0, entries.div_ceil(per_block));
     while high - low > 1 {
         let middle = (low + high) / 2;

@@ -20,7 +20,8 @@ pub struct LegacySegment {
 /// Checks whether the oldest message of the log in `directory` has format v0 or v1, since an
 /// upgraded topic has such messages at its start. Changes nothing.
 pub fn find_legacy_segment(directory: &Path) -> Result<Option<LegacySegment>, StorageError> {
-    // Avoid listing the directory for most logs, which matters on a broker with very many.
+    // Try the segment at offset 0 first. For most logs this avoids a directory listing, which
+    // matters on a broker with many partitions.
     if let Ok(file) = DiskFile::open(&segment_path(directory, 0, "log"))
         && file.len()? > 0
     {

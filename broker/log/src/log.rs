@@ -35,8 +35,8 @@ pub struct Log {
     /// The offset up to which the log has been compacted, or `None` if it never was.
     pub(crate) cleaned_offset: Option<i64>,
     pub(crate) compaction: CompactionState,
-    /// The highest recovery point or cleaner offset that the checkpoint files may still contain,
-    /// even after a truncation.
+    /// An upper bound on this log's recovery point and cleaner offset in the checkpoint files.
+    /// After a truncation, those files may be ahead of the log.
     pub(crate) checkpointed_offset: i64,
     /// The offset in the override file `truncated-recovery-point`, which a truncation writes. It
     /// caps the checkpointed recovery point and cleaner offset.
@@ -57,8 +57,8 @@ pub struct Log {
     /// The checksums of the transaction indexes, as stored in their checksum file.
     pub(crate) abort_checksums: AbortChecksums,
     pub(crate) tail: Arc<Tail>,
-    /// The monotonic time of the creation if this process created the log at offset 0, otherwise
-    /// `i64::MIN`.
+    /// When this process created the log, on the monotonic clock. `i64::MIN` if the log already
+    /// existed or did not start at offset 0.
     pub(crate) created_ms: i64,
     /// The time of the last append, or the time the log was opened.
     pub(crate) appended_ms: i64,
@@ -74,7 +74,8 @@ pub struct Log {
     /// Files renamed to `.deleted`, each with the monotonic time after which it may be unlinked.
     pub(crate) retired: Vec<(PathBuf, i64)>,
     pub(crate) tail_copies: Vec<TailCopy>,
-    /// The `.truncated` backup files that expire once this log has fetched their offsets again.
+    /// Backups of truncated records (`.truncated` files) that are kept until this follower has
+    /// fetched the same offsets from the leader again.
     pub(crate) copies_until_fetched: Vec<TailCopy>,
     /// The offset from which this log may be the only copy of committed records ([`Log::hold`]).
     pub(crate) hold: Option<i64>,
@@ -174,8 +175,9 @@ impl Log {
         self.compaction.set_purged(&self.home.directory, offset)
     }
 
-    /// Treats every offset missing from `record_set` as a removed tombstone or marker. Call it
-    /// before appending records of a leader that does not report how far it has removed those.
+    /// Records that every offset missing from `record_set` may have been a tombstone or marker that
+    /// the leader's cleaner removed. A follower calls it before appending, if its leader does not
+    /// report how far it has removed tombstones.
     pub fn assume_purged(&mut self, record_set: &[u8]) -> Result<(), StorageError> {
         let (mut next_offset, mut purged) = (self.log_end_offset, self.compaction_offsets().purged);
         for (_, header) in records::batches(record_set).map_while(Result::ok) {
@@ -273,7 +275,8 @@ impl Log {
         if mutants::active(Mutant::ForgetProducers) {
             self.producers.clear();
         }
-        // The next flush writes the checkpoint. Until then, recovery reads epochs from the batches.
+        // Leave the write of the leader epoch checkpoint to the next flush. Until then, recovery
+        // reads the epochs from the batches.
         self.epochs_unwritten |= self.epochs.insert(EpochEntry { epoch, start_offset });
     }
 
@@ -330,9 +333,9 @@ impl Log {
         self.checkpoint_limit.map(|_| self.truncations)
     }
 
-    /// Call after rewriting the checkpoint files, with the count from
-    /// [`Self::corrects_checkpoints`]. Removes the file that overrides them, unless the log has
-    /// been truncated again since.
+    /// Removes the `truncated-recovery-point` file, which overrides stale checkpoint files, once
+    /// those have been rewritten. Does nothing if the log was truncated again after
+    /// [`Self::corrects_checkpoints`] returned `truncations`.
     pub fn checkpointed(&mut self, truncations: u32) -> Result<(), StorageError> {
         if truncations == self.truncations {
             self.checkpointed_offset = 0;
@@ -457,8 +460,8 @@ impl Log {
         }
         let epochs = (self.epochs_unwritten || self.epochs_unsynced).then(|| self.epochs.clone());
         if let Some(epochs) = &epochs {
-            // Write the epochs now, under the lock. If the plan wrote them later, it could
-            // overwrite newer ones.
+            // Write the leader epoch checkpoint now, under the partition's lock. If the background
+            // flush wrote it later, it could overwrite newer epochs.
             epochs.write(&self.home.directory)?;
             (self.epochs_unwritten, self.epochs_unsynced) = (false, true);
             files.push(PlannedFile::Open(epochs::file(&self.home.directory)?.into()));
@@ -480,7 +483,7 @@ impl Log {
         })
     }
 
-    /// Advances the recovery point after a plan was executed successfully.
+    /// Advances the recovery point after the flush in `plan` has succeeded.
     pub fn flushed(&mut self, plan: &FlushPlan) {
         // Ignore the flush after a truncation or a failure. Once a sync has failed, a later one can
         // succeed without the pages that the kernel has dropped.

@@ -14,8 +14,8 @@ use crate::segment::{Home, ScanError, Segment};
 
 pub(crate) const FILE_NAME: &str = "janus-log-start-offset";
 
-/// Writes the log start offset to its file. Call it before the leader epochs are written. An error
-/// is only logged, because deleting records must work on a full disk.
+/// Writes `offset` to `janus-log-start-offset`. Call it before writing the leader epoch checkpoint.
+/// An error is only logged, because deleting records must work on a full disk.
 pub(crate) fn record(directory: &Path, offset: i64) {
     if let Err(error) =
         disk::write_unsynced(&directory.join(FILE_NAME), offset.to_string().as_bytes())
@@ -37,8 +37,8 @@ pub(crate) fn deleted_to(
     if first.start_offset <= segment.base_offset {
         return Ok(0);
     }
-    // Infer a deletion only if a batch precedes the first epoch. Otherwise compaction may have
-    // removed the earlier offsets.
+    // Conclude that the log start offset had advanced only if the segment has a batch below the
+    // first leader epoch's start. Otherwise compaction may have removed the earlier offsets.
     let lies_before = |header: &BatchHeader| header.base_offset < first.start_offset;
     Ok(match segment.scan(home, 0)?.next_header() {
         Ok(Some((_, header))) if lies_before(&header) => first.start_offset,

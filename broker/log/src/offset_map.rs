@@ -78,7 +78,7 @@ impl OffsetMap {
         (slot.offset != EMPTY).then_some(slot.offset)
     }
 
-    /// The slot of the hash, or the empty one where it belongs.
+    /// The index of the table slot that holds `hash`, or of the empty slot in which to insert it.
     fn find(&self, hash: (u64, u64)) -> usize {
         let mask = self.slots.len() - 1;
         let mut at = hash.0 as usize & mask;

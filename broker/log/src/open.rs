@@ -45,10 +45,12 @@ pub struct Recovery {
     pub topic_id: Option<Uuid>,
     /// The log directory had a clean shutdown file.
     pub clean_shutdown: bool,
-    /// How much the cluster depends on this log.
+    /// Whether other replicas can replace this log's records, which decides how recovery handles
+    /// missing or corrupt ones.
     pub criticality: Criticality,
-    /// Whether the partition has other replicas. If this log led with too high a log start offset,
-    /// they would delete their records below it.
+    /// Whether the partition has other replicas. If so, the checkpointed log start offset is
+    /// verified: if it were too high and this replica became leader, followers would delete
+    /// records.
     pub replicated: bool,
     /// The high watermark from before a process crash. Recovery does not truncate at an invalid
     /// batch below it, but leaves the batch to be repaired from another replica.
@@ -57,9 +59,9 @@ pub struct Recovery {
 
 impl Recovery {
     /// Whether to ignore a checkpointed log start offset that is above the start of the first
-    /// leader epoch. A replicated log does, because it can learn its start from the leader again.
-    /// For any other log the checkpoint may be the only durable evidence of a deletion, so it is
-    /// ignored only if it is beyond the log end offset.
+    /// leader epoch. True for a replicated log, which can learn its start offset from the leader
+    /// again. For an unreplicated log, true only if the offset is beyond the log end, because the
+    /// checkpoint may be the only durable evidence of a deletion.
     fn distrusts_log_start(&self) -> bool {
         self.replicated
             || self.clean_shutdown && (1..self.log_start_offset).contains(&self.recovery_point)
@@ -124,8 +126,9 @@ impl Log {
         let skipped = listing.offset(directory, directory::SKIPPED)?;
         let mut first_corrupt_offset = listing.unreadable().into_iter().chain(skipped).min();
         if let Some(first) = epochs.as_ref().and_then(|epochs| epochs.entries().first()) {
-            // Followers delete everything below their leader's log start offset, so check it
-            // against the start of the first leader epoch, which moves with every deletion.
+            // Verify the log start offset against the start of the first leader epoch, which moves
+            // with every deletion. A log start offset that is too high would make followers delete
+            // records.
             let base_offset = segments[0].base_offset;
             let confirmed = first.start_offset.max(base_offset);
             if log_start_offset > confirmed && recovery.distrusts_log_start() {
@@ -145,7 +148,8 @@ impl Log {
                 }
                 segments.insert(0, Segment::create(&home, from, now_ms)?);
                 (log_start_offset, first_corrupt_offset) = (from, Some(from));
-                // Raise the recovery point, or recovery would treat the gap as the end of the log.
+                // Raise the recovery point past the missing segments. Otherwise recovery would
+                // truncate the log there.
                 recovery.recovery_point = recovery.recovery_point.max(base_offset);
             }
         }
@@ -225,8 +229,8 @@ impl Log {
             let found = std::mem::take(&mut log.epochs);
             match log.read_epochs() {
                 Err(error) if irreplaceable => tracing::error!("{error}"),
-                // Tolerate the corrupt batch: `read_epochs` got the epochs before it, and recovery
-                // found the later ones.
+                // Only warn about a corrupt batch: `read_epochs` has read the leader epochs before
+                // that batch, and the recovery scan has found those after it.
                 Err(error @ LogError::Corrupt { .. }) if found.last().is_some() => {
                     tracing::warn!("{error}");
                 }
@@ -275,8 +279,9 @@ impl Log {
         )
     }
 
-    /// Finds the first missing segment that had abort markers, and returns the offset before it. A
-    /// read would notice the loss too late, because the aborted records may be in earlier segments.
+    /// Finds the first missing segment that had abort markers, and returns the offset before it.
+    /// This cannot be left to reads: a consumer would get the aborted records of earlier segments
+    /// before it reached the missing one.
     fn first_missing_segment(&self, checksums: &AbortChecksums) -> Result<Option<i64>, LogError> {
         for offset in checksums.absent(&self.segments) {
             let index = self.segment_index(offset);

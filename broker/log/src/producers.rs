@@ -91,7 +91,8 @@ impl ProducerState {
 
     fn check(&self, header: &BatchHeader) -> Result<(), ProducerError> {
         if self.producer_epoch == NO_PRODUCER_EPOCH {
-            // Accept any sequence without producer state, which retention may have removed.
+            // Accept any sequence if the log has no state for the producer, because retention may
+            // have removed that state.
             return Ok(());
         }
         self.check_epoch(header.producer_id, header.producer_epoch)?;
@@ -128,8 +129,9 @@ impl ProducerState {
         marker.bumps_epoch() && epoch == self.producer_epoch && epoch < i16::MAX
     }
 
-    /// Whether the marker belongs to an earlier transaction. A repeated marker is harmless
-    /// (KAFKA-19999) until the next transaction is open (KAFKA-19446).
+    /// Whether the marker is stale: it has an older producer epoch, or it is a retry that arrives
+    /// after the producer's next transaction has opened (KAFKA-19446). An earlier retry is harmless
+    /// (KAFKA-19999).
     fn supersedes(&self, marker: &Marker) -> bool {
         marker.producer_epoch < self.producer_epoch
             || self.is_repeated(marker) && self.transaction_start.is_some()
@@ -282,7 +284,8 @@ impl Producers {
                 let state = changed
                     .entry(header.producer_id)
                     .or_insert_with(|| unchanged.cloned().unwrap_or_else(ProducerState::new));
-                // This copy is only used for validation, so its timestamp is irrelevant.
+                // Pass 0 as the time, because this copy of the producer state is only used for
+                // validation.
                 state.add(header, None, 0);
             }
         }
@@ -339,7 +342,8 @@ impl Producers {
             let entries = state.batches.len().max(1);
             for index in 0..entries {
                 let batch = state.batches.get(index);
-                // The last entry has the time of the producer's last write, which may be a marker.
+                // Write each batch's own timestamp, except in the producer's last snapshot entry.
+                // That one gets the time of the last write, which may be a transaction marker.
                 let earlier = batch.filter(|_| index + 1 < entries);
                 body.put_i64(id);
                 body.put_i16(state.producer_epoch);

@@ -83,8 +83,9 @@ struct ReadBounds {
 }
 
 impl ReadBounds {
-    /// Returns the range of `bytes` that is within the limits, and whether the batches after
-    /// `bytes` may be too. `bytes` must start with a batch.
+    /// Selects the batches in `bytes` that are within the read's offset and size limits. Returns
+    /// their byte range, and whether the read may continue after `bytes`. `bytes` must start with a
+    /// batch.
     fn cut(&self, bytes: &[u8]) -> Result<(Range<usize>, bool), BatchError> {
         let mut start = None;
         let mut end = 0;
@@ -221,7 +222,8 @@ impl Log {
     }
 }
 
-/// A segment file, up to the end of its last complete batch when the read was planned.
+/// A segment file for a disk read, limited to the batches that were complete when the read was
+/// planned.
 #[derive(Clone, Debug)]
 struct Extent {
     file: Arc<DiskFile>,
@@ -230,7 +232,7 @@ struct Extent {
     end: u32,
     /// The segment's offset range, from its base offset to that of the next segment.
     offsets: Range<i64>,
-    /// Whether the last batch must end where the next segment starts.
+    /// Whether an offset gap between this segment and the next one means that records are lost.
     is_contiguous: bool,
 }
 
@@ -239,7 +241,8 @@ struct Extent {
 #[derive(Clone, Debug)]
 pub struct ColdRead {
     extents: Vec<Extent>,
-    /// The index lookup for the last offset below the limit, if that is in the first segment.
+    /// The index lookup for the last offset that the reader may see (`limit_offset - 1`). `None`
+    /// unless that offset is in the first segment of the read.
     last_visible: Option<Lookup<OffsetEntry>>,
     bounds: ReadBounds,
     buffers: Arc<BufferPool>,
@@ -271,8 +274,8 @@ impl ColdRead {
         Ok(Bytes::new())
     }
 
-    /// Starts at the index entry, if any. Returns `None` if all batches of the extent are below the
-    /// requested offset.
+    /// Reads batches from one segment, starting the search at the offset index `entry`, if any.
+    /// Returns `None` if all batches of the segment are below the requested offset.
     fn read_extent(
         &self,
         extent: &Extent,
@@ -317,8 +320,9 @@ impl ColdRead {
                 return self.read_without_index(extent, mode);
             }
             if header.last_offset() >= from {
-                // If the scan began at this batch, its index entry has confirmed its offsets, so do
-                // not treat it as following a gap.
+                // If the offset index pointed directly at this batch, the batch's offsets are
+                // already verified. Use `from` as the previous batch's end, so that no offset gap
+                // is reported.
                 break (
                     header,
                     if indexed.is_some() && buffer.at == start { from } else { passed },
@@ -338,8 +342,8 @@ impl ColdRead {
         let checked = check(buffer.bytes().slice(range), extent.offsets.clone(), passed);
         let (bytes, skip) = checked.map_err(|error| extent.corrupt(buffer.at, from, error))?;
         let Some(Skip { position, offsets }) = skip else { return Ok(Some(bytes)) };
-        // The last batch follows an offset gap, so check its base offset against the next batch. If
-        // it is corrupt, a reader would miss records, or get those of another offset.
+        // The last batch follows an offset gap, so check its base offset against the next batch. A
+        // corrupt base offset would make the reader miss records, or get them at wrong offsets.
         let at = buffer.at;
         let mut next = Buffer::new(extent, mode, from, at + bytes.len() as u32, HEADER_BYTES)?;
         match next.header() {
@@ -406,7 +410,7 @@ impl<'a> Buffer<'a> {
         Ok(())
     }
 
-    /// The header of the current batch, or `None` at the end of the extent.
+    /// The header of the current batch, or `None` at the end of the segment.
     fn header(&mut self) -> Result<Option<BatchHeader>, ReadError> {
         if self.at >= self.extent.end {
             return Ok(None);
@@ -423,7 +427,8 @@ impl<'a> Buffer<'a> {
         }
     }
 
-    /// Like [`Self::header`], for a batch that must be within the remaining `offsets`.
+    /// Returns the current batch's header, and advances `offsets` past the batch. A batch outside
+    /// `offsets` is reported as corrupt.
     fn header_in(&mut self, offsets: &mut Range<i64>) -> Result<Option<BatchHeader>, ReadError> {
         let Some(header) = self.header()? else { return Ok(None) };
         in_order(&header, offsets)
@@ -431,9 +436,10 @@ impl<'a> Buffer<'a> {
         Ok(Some(header))
     }
 
-    /// Whether the current batch ends at or before the offset of its index entry, as it must. Kafka
-    /// indexes the first batch of an append with the last offset of that append, and the batch after
-    /// a corrupt one is indexed with its base offset.
+    /// Whether the current batch is consistent with `indexed`, the offset in its index entry. The
+    /// batch may end before `indexed`, because Kafka indexes an append's first batch with the
+    /// append's last offset. It may also start at `indexed`, which is how the batch after a corrupt
+    /// one is indexed.
     fn ends_by(&mut self, indexed: i64) -> bool {
         matches!(self.header(), Ok(Some(it)) if it.last_offset() <= indexed || it.base_offset == indexed)
     }
@@ -445,8 +451,8 @@ impl<'a> Buffer<'a> {
 }
 
 impl Extent {
-    /// The position of the first intact batch after the one at `position`, provided that the
-    /// corrupt bytes before it cannot contain `from`.
+    /// Skips the corrupt batch at `position`, and returns the position of the next intact batch.
+    /// `None` if there is none, or if the requested offset `from` may be in the skipped bytes.
     fn resume(
         &self,
         position: u32,
@@ -460,13 +466,14 @@ impl Extent {
     }
 
     fn corrupt(&self, position: u32, offset: i64, error: BatchError) -> ReadError {
-        // The requested offset may belong to an earlier segment, which compaction has emptied.
+        // Report an offset within this segment. The requested offset may belong to an earlier
+        // segment that compaction has emptied.
         let (path, offset) = (self.file.path().to_owned(), offset.max(self.offsets.start));
         ReadError::Corrupt { path, position: position.into(), offset, error }
     }
 }
 
-/// A batch that follows an offset gap.
+/// A batch that follows an offset gap, so its base offset must be checked against the next batch.
 struct Skip {
     position: usize,
     /// The offsets of the gap and of the batch that follows it.
@@ -500,8 +507,8 @@ fn check(
     Ok((bytes.slice(..good), skip))
 }
 
-/// Checks that a batch is within the segment's remaining offsets, because the CRC does not cover
-/// the base offset.
+/// Checks that a batch's offsets are within `left`, the segment's unread offsets, and advances
+/// `left` past the batch. This catches corrupt base offsets, which the CRC does not cover.
 fn in_order(header: &BatchHeader, left: &mut Range<i64>) -> Result<(), BatchError> {
     let offsets = header.base_offset..header.next_offset();
     if offsets.start < left.start || offsets.end > left.end {

@@ -1,5 +1,5 @@
-//! Scans the unflushed part of a log after an unclean shutdown. It truncates a torn write, and skips
-//! a corrupt batch if the records after it must be kept.
+//! Scans the unflushed part of a log after an unclean shutdown. It truncates a torn write, and
+//! skips a corrupt batch if the records after it must be kept.
 
 use bytes::Bytes;
 use mutants::RecoveryPath;
@@ -101,8 +101,9 @@ impl Log {
                 Err(error) => {
                     let is_flushed = end_offset < self.recovery_point;
                     let committed = committed.filter(|it| !is_flushed && end_offset < it.offset);
-                    // Keep the records after a corrupt batch that is committed, or flushed with no
-                    // other replica to fetch from. Such a batch cannot be a torn write.
+                    // Treat the invalid batch as a torn write and truncate here, with two
+                    // exceptions: the batch is committed, or it is flushed and no other replica has
+                    // it. Such a batch cannot be torn, so skip it and keep the later records.
                     if !(irreplaceable && is_flushed || committed.is_some()) {
                         break Some(Torn { position, error });
                     }
@@ -217,9 +218,9 @@ impl Log {
     }
 }
 
-/// The leader epoch of the corrupt records that start at `position` and `offset`, and end at the
-/// position of `scan`. `None` if an epoch may start anywhere among them. Such a log cannot tell
-/// where it diverges from another.
+/// The leader epoch of the corrupt records that recovery has skipped, from `position` (at `offset`)
+/// to the position of `scan`. `None` if a new epoch may start among those records, in which case
+/// the replica cannot tell where its log diverges from the leader's.
 fn epoch_of_skipped(
     scan: &mut Scanner,
     position: u32,

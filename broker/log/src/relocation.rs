@@ -24,8 +24,8 @@ use crate::retention::DeletedLog;
 const MARKER: &str = "janus-move";
 const COMPLETE: &str = "\ncomplete";
 const BLOCK_BYTES: u64 = 1 << 20;
-/// The age at which a file's modification time can be trusted. A newer file may change again
-/// without getting a new time.
+/// How old a file's modification time must be before it is used to detect changes. Timestamps are
+/// coarse, so a more recent file may change again and keep the same time.
 const SETTLED_MS: i64 = 2000;
 
 /// A callback that receives the size of each copied block, and may throttle or stop the pass.
@@ -46,8 +46,8 @@ pub struct Pass {
 pub struct FutureLog {
     path: PathBuf,
     name: String,
-    /// Length and modification time of the files that have been copied. A segment needs no time: it
-    /// only grows.
+    /// The length and modification time of each file copied so far, by name. `.log` files have no
+    /// time: they only grow, so their length shows any change.
     copied: BTreeMap<String, (u64, Option<i64>)>,
     truncations: u32,
 }
@@ -60,8 +60,8 @@ impl Log {
         Pass { source, segments: segments.collect(), truncations: self.truncations }
     }
 
-    /// Durably brings the future log up to date. After an error the log is still usable, unless
-    /// [`Self::has_failed`] returns true.
+    /// Copies the remaining data to the future log, and durably marks that copy as complete. After
+    /// an error this log is still usable, unless [`Self::has_failed`] returns true.
     pub fn complete_copy(
         &mut self,
         future: &mut FutureLog,
@@ -163,7 +163,7 @@ impl FutureLog {
                 match copy_range(&from, &to, range.clone(), file.modified_ms, pace) {
                     Ok(ControlFlow::Continue(())) => {}
                     Ok(ControlFlow::Break(())) => break,
-                    // Retention or a truncation has removed the source file meanwhile.
+                    // Skip a source file that retention or a truncation has removed meanwhile.
                     Err(error) if !is_last && error.path == from && is_gone(&error) => continue,
                     Err(error) => return Err(error),
                 }
@@ -207,7 +207,7 @@ fn copy_range(
     target.sync().map(ControlFlow::Continue)
 }
 
-/// A future log left behind by an earlier process.
+/// A future log left on disk because the broker stopped during a move between log directories.
 #[derive(Debug)]
 pub struct Interrupted {
     path: PathBuf,
@@ -217,8 +217,8 @@ pub struct Interrupted {
 }
 
 impl Interrupted {
-    /// The interrupted future log at `path`, or `None` for any other directory, including the
-    /// future logs of Apache Kafka.
+    /// Recognizes `path` as the future log of an interrupted move between log directories. Returns
+    /// `None` for any other directory, including future logs that Apache Kafka created.
     pub fn at(path: PathBuf) -> Result<Option<Self>, StorageError> {
         if !path.to_string_lossy().ends_with("-future") || !path.is_dir() {
             return Ok(None);

@@ -17,7 +17,7 @@ pub enum Reason {
     DeleteRecords,
     /// A follower adopts the log start offset of its leader.
     LeaderLogStart,
-    /// The log start offset has already moved past the records, for one of the reasons above.
+    /// The records are below the log start offset, which was advanced earlier.
     BelowLogStart,
     Compaction,
     /// Recovery found an incomplete batch above the recovery point.
@@ -26,7 +26,8 @@ pub enum Reason {
     FailedAppend,
     /// The leader lacks records that this follower does not know to be committed.
     Diverged,
-    /// The disk cannot read the log. The replica is out of the ISR and fetches the records again.
+    /// The records are unreadable. The replica, which is outside the ISR, removes them to fetch
+    /// them from the leader again.
     Corrupt,
     /// Corrupt bytes were durably replaced with another replica's copy.
     Repaired,
@@ -44,7 +45,7 @@ pub enum Reason {
     Moved,
     /// An operator ran `janus strays delete`.
     Operator,
-    /// The directory contains no record.
+    /// The log's directory is removed because it contains no records.
     Empty,
     /// An earlier process began this removal, or left an incomplete copy of a log behind.
     Interrupted,
@@ -91,15 +92,15 @@ impl fmt::Display for Reason {
 
 /// The range of records that a removal covers.
 pub(crate) enum Extent {
-    /// From the first offset up to the second, exclusive.
+    /// The records in the offset range `[start, end)`.
     Offsets(i64, i64),
     /// The records that compaction removes between these two offsets.
     Superseded(i64, i64),
-    /// The corrupt bytes of the segment with these offsets.
+    /// Only the corrupt bytes of the segment that spans the offsets `[start, end)`.
     Corrupt(i64, i64),
-    /// From this offset to the end of the files.
+    /// All records from this offset on.
     From(i64),
-    /// From this byte to the end of one file.
+    /// The bytes of one segment file from this position on.
     Bytes(u32),
     All,
 }
@@ -117,7 +118,8 @@ impl fmt::Display for Extent {
     }
 }
 
-/// Permission to remove records: their removal has been logged.
+/// A token that functions require before they delete records. Creating it logs the removal and its
+/// reason.
 #[derive(Debug)]
 pub(crate) struct Removal {
     reason: Reason,

@@ -32,7 +32,7 @@ use crate::shared::{FileId, segment_path};
 pub const REPAIR_BYTES_MAX: usize = 64 << 20;
 const BLOCK_BYTES: u32 = 1 << 20;
 
-/// Consecutive batches of another replica.
+/// Consecutive batches fetched from another replica to repair a corrupt range of this log.
 #[derive(Clone, Debug, Default)]
 pub struct RangeCopy {
     pub batches: Bytes,
@@ -69,8 +69,8 @@ pub enum RepairError {
     Swap(#[from] CleanError),
 }
 
-/// The part of a repair that runs without the partition's lock, while the log is neither compacted
-/// nor moved.
+/// The disk I/O that completes the repair of a corrupt segment. It runs without the partition's
+/// lock. The log must not be compacted or moved meanwhile.
 #[derive(Debug)]
 pub struct Repair(Step);
 
@@ -101,7 +101,7 @@ struct Replacement {
     batches: Bytes,
     /// The replaced offsets, from the start of the corrupt range to the end of the last batch.
     offsets: Range<i64>,
-    /// The offsets of the control batches.
+    /// The offsets of the transaction markers among the replacement batches.
     markers: Vec<i64>,
     /// Whether these batches replace the whole corrupt range.
     is_complete: bool,
@@ -129,8 +129,9 @@ impl Log {
         let replacement = self.verify(range, copy)?;
         let index = self.segment_index(range.segment);
         let source = self.segments[index].log(&self.home)?;
-        // If the corrupt bytes are recognizably the same batches, overwrite them in place. That is
-        // safe however the two logs were compacted, and the next scan finds anything still missing.
+        // If the other replica's batches match what is left of the corrupt ones, overwrite those in
+        // place. That is safe however the two logs were compacted, and the next corruption scan
+        // finds anything still missing.
         if let Some(recognized) = recognized_start(&source, range, &replacement.batches)? {
             source.write_at(range.bytes.start.into(), &recognized)?;
             mutants::reach(RecoveryPath::RepairInPlace);
@@ -168,8 +169,8 @@ impl Log {
         self.plan_rewrite(index, range, replacement, now_ms)
     }
 
-    /// Finds the batches with which the corrupt `range` begins among another replica's batches.
-    /// Unlike in [`Self::begin_repair`], `copy` may start at any offset.
+    /// Searches another replica's batches (`copy`) for an intact version of the first batches of
+    /// the corrupt `range`. Unlike in [`Self::begin_repair`], `copy` may start at any offset.
     pub fn recognize(&self, range: &CorruptRange, copy: &RangeCopy) -> Option<RangeCopy> {
         let index = self.segment_index(range.segment);
         let file = self.segments[index].log(&self.home).ok()?;
@@ -177,8 +178,8 @@ impl Log {
         if let Some(batches) = with_second_corrected(&stored, range, &copy.batches) {
             return Some(RangeCopy { batches, ..*copy });
         }
-        // The range may be the segment's last batch, whose header compaction keeps even after it
-        // has removed all its records.
+        // Check whether the corrupt range looks like an empty batch at the end of the segment.
+        // Compaction keeps the last batch's header even if it removes all of its records.
         let is_last_batch = self.is_contiguous(index)
             && range.bytes.end == self.segments[index].size
             && (HEADER_BYTES..2 * HEADER_BYTES).contains(&range.bytes.len());
@@ -249,10 +250,10 @@ impl Log {
             replaced().map(|it| (it.base_offset, it.next_offset())).collect();
         let is_compacted = !range.offsets.is_empty() && other.compacted > range.offsets.start;
         let is_trimmed = range.offsets.start < self.log_start_offset;
-        // Allow one batch without a replacement if records were deleted or compacted: the true
-        // offset of a batch with a corrupt base offset is unknown, and compaction on either replica
-        // changes CRCs. Look for signs of compaction in the batches too, because a repair lowers
-        // the compacted offset.
+        // If records were deleted or compacted, let the repair drop one batch that has no match
+        // among the replacement batches. Matching can fail because a corrupt base offset hides the
+        // batch's true offset, and compaction on either replica changes CRCs. Detect compaction
+        // from the batches too, because an earlier repair may have lowered the compacted offset.
         let valid = valid_batches(file.clone(), range.bytes.clone())?;
         let shows_filtering = |it: BatchHeader| {
             it.delete_horizon_ms().is_some() || it.records_count <= it.last_offset_delta
@@ -349,12 +350,13 @@ impl Log {
         }))))
     }
 
-    /// Rebuilds the producer state and the transaction indexes that recovery derived without the
-    /// batches that it skipped. Call it once the log is intact from
+    /// Rebuilds the producer state and the transaction indexes after a repair, because recovery
+    /// built them without the corrupt batches. Call it once the log is intact from
     /// [`Self::first_corrupt_offset`] on.
     pub fn recover_repaired(&mut self) -> Result<(), LogError> {
         let Some(offset) = self.first_corrupt_offset else { return Ok(()) };
-        // After an error the state matches neither the old nor the new contents.
+        // Mark the log as failed until the rebuild is complete. An error would leave the producer
+        // state and transaction indexes only partly rebuilt.
         let had_failed = std::mem::replace(&mut self.has_failed, true);
         for snapshot in directory::list_snapshots(&self.home.directory)? {
             if snapshot > offset {
@@ -391,8 +393,9 @@ fn stored_start(
     file.read_at(start, len as usize)
 }
 
-/// Corrects a range of two batches with valid CRCs whose base offsets contradict each other, if
-/// `copy` shows that the second one is wrong. The first one then needs no copy.
+/// Builds the replacement for a corrupt range that consists of two batches with valid CRCs but
+/// overlapping offsets. If the other replica's batches (`copy`) show that the second base offset is
+/// wrong, returns the local first batch followed by that replica's second batch.
 fn with_second_corrected(stored: &[u8], range: &CorruptRange, copy: &[u8]) -> Option<Bytes> {
     let mut own = batches(stored).map_while(Result::ok);
     let ((first_at, first), (second_at, second)) = (own.next()?, own.next()?);
@@ -424,15 +427,15 @@ fn recognized_start(
     };
     let all = batches(copy).map_while(Result::ok).map(|(at, _)| at);
     let end = all.take_while(is_recognized).last().map(|at| at.end);
-    // Ignore a partial match that equals the stored bytes: writing it would repair nothing, and
-    // every retry would find it again.
+    // Ignore batches that cover only part of the corrupt range and equal the bytes on disk. Writing
+    // them would repair nothing, and every retry would match them again.
     let end = end.filter(|end| *end == range.bytes.len() || stored[..*end] != copy[..*end]);
     Ok(end.map(|end| copy.slice(..end)))
 }
 
 impl Repair {
-    /// Makes the replacement durable. If that yields a new segment, pass it to
-    /// [`Log::replace_segments`].
+    /// Makes the repaired batches durable. Returns a new segment if the repair had to rewrite the
+    /// file; pass that segment to [`Log::replace_segments`].
     pub fn execute(self) -> Result<Option<Cleaned>, RepairError> {
         match self.0 {
             Step::Sync(file) => Ok(file.sync().map(|()| None)?),

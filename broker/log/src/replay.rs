@@ -38,8 +38,8 @@ impl Log {
     /// Rebuilds the producer state as the last step of a truncation. After a storage error it can
     /// be retried.
     pub(crate) fn reload_producers(&mut self) -> Result<(), LogError> {
-        // Lower the recovery point first, so that log recovery indexes the markers again if a power
-        // loss undoes the truncation.
+        // Lower the recovery point before truncating the transaction index. If a power loss undoes
+        // the log truncation, recovery then indexes the abort markers again.
         self.correct_checkpoints(self.log_end_offset)?;
         if !mutants::active(Mutant::AbortIndexSurvivesTruncation) {
             let active = self.segments.last_mut().expect("a log has an active segment");
@@ -96,7 +96,8 @@ impl Log {
         Ok(())
     }
 
-    /// The transactions that the markers in `inserted` abort, if these batches follow `offset`.
+    /// Returns the transactions that are aborted by markers in `inserted`, the batches that a
+    /// repair inserts at `offset`.
     pub(crate) fn aborts_of(
         &self,
         offset: i64,
@@ -119,7 +120,8 @@ impl Log {
         Ok(aborts.collect())
     }
 
-    /// The newest usable snapshot at or below `limit` and its offset, or the empty state and -1.
+    /// Loads the newest usable producer snapshot at or below `limit`, and returns its offset and
+    /// state. Returns -1 and an empty state if there is none.
     fn latest_snapshot(
         &self,
         snapshots: &[i64],

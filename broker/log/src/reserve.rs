@@ -1,5 +1,6 @@
-//! The space that a full log directory can free: a reserve file, because deleting records takes a
-//! few writes, and the incomplete logs that are being replicated to replace lost replicas.
+//! Disk space that the broker can free when a log directory is full. One source is a preallocated
+//! reserve file, needed because deleting records takes a few writes. The other is incomplete logs
+//! that are being replicated to replace lost replicas.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +15,8 @@ const REPAIR_COPY: &str = "janus-repair-copy";
 const DISK_SHARE: u64 = 32;
 const HEADROOM_BYTES_MAX: u64 = 16 << 20;
 
-/// The size of the reserve on a disk, given `janus.log.dir.reserved.bytes`.
+/// The size of the reserve file, which is freed when the disk fills up, given
+/// `janus.log.dir.reserved.bytes`.
 pub fn size_bytes(disk: DiskSpace, configured_bytes: u64) -> u64 {
     configured_bytes.min(disk.total_bytes / DISK_SHARE)
 }
@@ -46,8 +48,9 @@ pub fn take(
     let space = (host.disk_space)(directory).map_err(StorageError::of("inspect", directory))?;
     let bytes = size_bytes(space, configured_bytes);
     let missing_bytes = bytes.saturating_sub(path.metadata().map_or(0, |it| it.len()));
-    // A missing reserve requires free space too: at startup it is the only sign that the disk was
-    // full. Check before the test write, which could use up the space that deleting records needs.
+    // Require free space if the disk was full, or if the reserve file is missing, which at startup
+    // is the only sign of a full disk. Check before the test write, which could use up the space
+    // needed to delete records.
     if (missing_bytes > 0 || was_full)
         && space.total_bytes > 0
         && space.free_bytes < missing_bytes + headroom_bytes(space)
@@ -97,7 +100,8 @@ pub fn is_repair_copy(partition_directory: &Path) -> bool {
     partition_directory.join(REPAIR_COPY).exists()
 }
 
-/// Removes the marker file of [`mark_repair_copy`]. The caller must sync the directory.
+/// Removes the file that marks a log as the incomplete replacement of a lost replica. The caller
+/// must sync the directory.
 pub fn unmark_repair_copy(partition_directory: &Path) -> Result<(), StorageError> {
     disk::remove(&partition_directory.join(REPAIR_COPY))
 }

@@ -73,7 +73,8 @@ impl Log {
         if reasons.len() == self.segments.len() {
             // All segments have expired, so roll an empty one at the log end offset.
             match self.roll(self.log_end_offset, now_ms) {
-                // On a full disk, keep the active segment: a roll needs the others deleted first.
+                // If the disk is too full to roll, keep the active segment and delete only the
+                // older ones, which frees space for a later roll.
                 Err(error) if error.is_out_of_space() => drop(reasons.pop()),
                 rolled => rolled?,
             }

@@ -152,7 +152,8 @@ impl SegmentCheck {
         self.is_done
     }
 
-    /// The corrupt ranges that the scan found. Check that each is current with [`Log::has_range`].
+    /// Returns the corrupt ranges that the scan found. The log may have changed since, so check
+    /// each one with [`Log::has_range`].
     pub fn into_ranges(self) -> Vec<CorruptRange> {
         self.ranges
     }

@@ -100,7 +100,7 @@ impl Segment {
         Ok(segment)
     }
 
-    /// A segment that needs [`Segment::create_file`] before anything is written.
+    /// Creates a segment in memory only. Call [`Segment::create_file`] before writing to it.
     pub(crate) fn without_file(home: &Home, base_offset: i64, now_ms: i64) -> Self {
         Self::of_files(home, base_offset, FileSizes::default(), now_ms)
     }
@@ -109,7 +109,7 @@ impl Segment {
         home.shared.open(self.file_id, || DiskFile::create(&self.path(home, "log"))).map(drop)
     }
 
-    /// A new, empty segment for the cleaner.
+    /// Creates an empty segment, into which the cleaner writes the retained records.
     pub(crate) fn create_cleaned(
         home: &Home,
         base_offset: i64,
@@ -144,7 +144,8 @@ impl Segment {
                 segment_path(&home.directory, self.base_offset, &format!("{suffix}{before}"));
             existed(disk::rename(&from, &self.path(home, suffix)))?;
         }
-        // Use a new id, because files opened under the old one still have their old paths.
+        // Take a new id in the open file cache, because files opened under the old id still carry
+        // their paths from before the rename.
         self.file_id = home.shared.next_file_id();
         Ok(())
     }
@@ -355,7 +356,8 @@ impl Segment {
         self.offset_index.lookup(offset - self.base_offset, || self.index_file(home))
     }
 
-    /// A position at or before the batch that contains `offset`, provided that the index is valid.
+    /// A file position at or before the batch that contains `offset`, according to the offset
+    /// index.
     fn position_before(&self, home: &Home, offset: i64) -> Result<u32, StorageError> {
         let entry = self.lookup(home, offset)?.execute()?;
         Ok(entry.map(|entry| entry.position).filter(|position| *position < self.size).unwrap_or(0))
@@ -403,8 +405,9 @@ impl Segment {
         Ok(next_offset)
     }
 
-    /// Prepares a segment whose records and index entries below `offset` are on disk. Returns the
-    /// position of the first unverified batch, or `None` if the files do not match `offset`.
+    /// Prepares the segment for a recovery scan from `offset`, below which its records and index
+    /// entries are known to be on disk. Returns the file position at which to start the scan, or
+    /// `None` if the files do not match `offset`.
     pub(crate) fn resume_at(
         &mut self,
         home: &Home,
@@ -563,7 +566,7 @@ pub(crate) struct FileSizes {
 /// A failed append to a segment.
 #[derive(Debug)]
 pub(crate) enum AppendFailure {
-    /// The segment is unchanged.
+    /// The append failed, but left no bytes in the segment.
     Unchanged(StorageError),
     /// A partial write may remain at the end of the file, so no further append is allowed.
     PartialWrite(StorageError),

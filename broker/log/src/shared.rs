@@ -19,7 +19,7 @@ use crate::tail::Ring;
 /// The key of a file in the cache. A segment has consecutive ids, and ids are never reused.
 pub(crate) type FileId = u64;
 
-/// The `.log` file and three indexes.
+/// The number of files per segment: the `.log` file and the offset, time and transaction indexes.
 pub(crate) const FILES_PER_SEGMENT: u64 = 4;
 
 /// The state that all logs of a broker share.
@@ -40,7 +40,8 @@ impl Shared {
         Self::on_host(Host::REAL, tail_bytes, open_files)
     }
 
-    /// Like [`Self::new`], with another clock or other disk statistics.
+    /// Like [`Self::new`], but takes the clock and disk statistics from `host`, which may be
+    /// simulated.
     pub fn on_host(host: Host, tail_bytes: usize, open_files: usize) -> Arc<Self> {
         Arc::new(Self {
             host,

@@ -166,11 +166,12 @@ pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageErr
 #[derive(Debug)]
 pub struct SuffixCopy {
     pub summary: Summary,
-    /// The leader epoch of the record before the suffix; `None` if the suffix is the whole log.
+    /// The leader epoch of the record before the first copied one; `None` if the whole log is
+    /// copied.
     pub previous_epoch: Option<i32>,
     pub directory: PathBuf,
     topic_id: Option<Uuid>,
-    /// The base offset of each new segment, and where its bytes are.
+    /// For each segment of the copy: its base offset, the source file, and the byte range to copy.
     parts: Vec<(i64, PathBuf, Range<u32>)>,
 }
 
@@ -224,7 +225,7 @@ impl Log {
 
     /// Plans a backup of the records that [`Log::truncate_to`] would remove.
     pub fn plan_suffix_copy(&mut self, offset: i64) -> Result<SuffixCopy, LogError> {
-        // Counting this as a truncation invalidates any compaction that is in progress.
+        // Increment the truncation count to invalidate any compaction that is in progress.
         self.truncations += 1;
         let cut = self.find_cut(offset)?;
         let mut parts = Vec::new();

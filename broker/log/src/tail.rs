@@ -15,7 +15,7 @@ use crate::lock::lock;
 
 /// The memory overhead of an entry: its slots in two queues and a buffer header.
 const ENTRY_BYTES: usize = 128;
-/// How many of the newest entries are searched linearly.
+/// How many of the newest cache entries a read searches linearly before it uses binary search.
 const RECENT_ENTRIES: usize = 16;
 
 /// The broker-wide eviction queue of cached appends, with their total size.
@@ -42,7 +42,8 @@ impl Ring {
         lock(&self.appends).bytes
     }
 
-    /// Accounts for an append that is already in `tail`, and evicts the oldest ones if over budget.
+    /// Counts a newly cached append toward the broker's cache size limit, and evicts the oldest
+    /// appends of any partition while the limit is exceeded.
     fn count(&self, tail: &Arc<Tail>, sequence: u64, bytes: usize) {
         let mut appends = lock(&self.appends);
         appends.bytes += bytes;
@@ -53,7 +54,7 @@ impl Ring {
         evict(evicted);
     }
 
-    /// Evicts the appends that predate the previous call.
+    /// Evicts the batches that were cached before the previous call of this method.
     pub(crate) fn age(&self) {
         let mut appends = lock(&self.appends);
         let evicted = appends.evict_while(|appends| appends.queue.len() > appends.young);
@@ -141,8 +142,8 @@ impl Tail {
         if entries.queue.front().is_none_or(|first| offset < first.base_offset) {
             return None;
         }
-        // Most readers are at the end, and a binary search over a long tail misses the CPU cache at
-        // every step.
+        // Search the newest entries linearly first. Most readers are at the log end, and a binary
+        // search over many entries misses the CPU cache at every step.
         let recent = entries.queue.iter().rev().take(RECENT_ENTRIES);
         let start = match recent.take_while(|entry| entry.last_offset >= offset).count() {
             RECENT_ENTRIES => entries.queue.partition_point(|entry| entry.last_offset < offset),
@@ -166,7 +167,8 @@ impl Tail {
         }
     }
 
-    /// Removes all entries. The ring keeps accounting for them until it evicts them in order.
+    /// Empties this log's cache. The entries count toward the broker's cache size limit until they
+    /// reach the front of the eviction queue.
     pub(crate) fn clear(&self) {
         lock(&self.entries).queue = VecDeque::new();
     }

@@ -30,14 +30,15 @@ pub struct TimestampSearch {
 
 #[derive(Debug)]
 enum Target {
-    /// The first record with this timestamp or a later one.
+    /// Searches for the first record with this timestamp or a later one.
     AtOrAfter(Vec<Scanner>, i64),
-    /// The first record with the largest timestamp. Each scanner is paired with the largest
-    /// timestamp of its segment.
+    /// Searches for the first record with the largest timestamp. Holds a scanner for each candidate
+    /// segment, with that segment's largest timestamp.
     Largest(Vec<(Scanner, i64)>),
 }
 
-/// The records that a lookup by timestamp may return.
+/// The limits of a lookup by timestamp: the offsets to search, and the maximum decompressed batch
+/// size.
 #[derive(Debug)]
 struct Scope {
     offsets: Range<i64>,
@@ -72,8 +73,8 @@ impl Log {
     /// up to `limit_offset`.
     pub fn offset_of_max_timestamp(&self, limit_offset: i64) -> Result<TimestampSearch, ReadError> {
         let mut scans = Vec::new();
-        // The segment with the largest timestamp, among those whose maximum is known to be in
-        // range.
+        // The segment with the largest timestamp so far. Only segments whose largest timestamp is
+        // known to belong to a record within the searched offsets are considered.
         let mut best: Option<(&Segment, MaxTimestamp)> = None;
         for (index, segment) in self.segments.iter().enumerate() {
             let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
@@ -169,7 +170,8 @@ impl Scope {
                 if header.base_offset < self.offsets.start
                     || header.next_offset() > self.offsets.end
                 {
-                    // The header's timestamp may belong to a record that is out of range.
+                    // This batch is only partly within the searched offsets, so check each record:
+                    // the header's maximum timestamp may belong to an excluded one.
                     self.visit(&mut scan, at, &header, &mut consider)?;
                 } else if best.is_none_or(|(_, best)| header.max_timestamp > best.max_timestamp) {
                     best = Some((at, header));
@@ -185,7 +187,7 @@ impl Scope {
         Ok(found)
     }
 
-    /// The next batch that has records and overlaps the range.
+    /// Returns the next non-empty batch that overlaps the searched offsets.
     fn next_header(&self, scan: &mut Scanner) -> Result<Option<(u32, BatchHeader)>, ReadError> {
         let unreadable = |error| ReadError::from_scan(error, self.offsets.start);
         while let Some((at, header)) = scan.next_header().map_err(unreadable)? {

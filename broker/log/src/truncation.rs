@@ -57,8 +57,8 @@ impl Log {
         // Close the segment's files: if one was unlinked, refetched records written to it would be
         // lost.
         self.segments[self.segment_index(offset)].close_files(&self.home);
-        // As a fallback, truncate in the previous segment, which renames the corrupt one without
-        // reading it.
+        // If truncating at `offset` fails, truncate in the previous segment instead. That renames
+        // the corrupt segment's file without reading it.
         let before_segment = self.segment_of(offset) - 1;
         let truncated = self.truncate_to(offset.max(start_offset), Reason::Corrupt);
         let truncated = truncated
@@ -71,7 +71,7 @@ impl Log {
         })
     }
 
-    /// Removes everything and continues at `offset`.
+    /// Removes all records, and restarts the empty log at `offset`.
     pub fn truncate_fully_and_start_at(
         &mut self,
         offset: i64,
@@ -81,10 +81,11 @@ impl Log {
         let removal = Removal::begin(&self.home.directory, extent, reason);
         self.truncations += 1;
         self.tail.clear();
-        // The flag stays set if a step below fails. The log has a segment at every step, so the
-        // call can be retried.
+        // Mark the log as failed until all steps below have succeeded. The log has a segment at
+        // every step, so the call can be retried.
         self.has_failed = true;
-        // Keep the old segments until their offsets are replicated again: the leader's copy may be corrupt.
+        // Keep the old segments as backups until their offsets are fetched again, because the
+        // leader's log may be corrupt.
         let keeps_until_fetched =
             reason == Reason::MissedPurge && self.home.spare_bytes() / 2 >= self.size_bytes();
         loop {
@@ -106,7 +107,7 @@ impl Log {
         self.epochs_unwritten = true;
         self.write_epochs()?;
         self.correct_checkpoints(offset)?;
-        // An empty log has nothing to sync.
+        // The log is empty and has nothing to sync, so its recovery point is its end offset.
         self.recovery_point = offset;
         self.producers.clear();
         self.producers_are_stale = false;

@@ -25,13 +25,13 @@ pub struct Validated {
     pub(crate) batches: Batches,
     pub(crate) guard: Option<VerificationGuard>,
     pub(crate) has_sequences: bool,
-    /// The highest sequence at which a producer may start if the log does not know it.
+    /// The highest base sequence accepted from a producer that has no state in the log.
     pub(crate) first_sequence: Option<i32>,
     received_bytes: usize,
 }
 
 impl Validated {
-    /// Validates what a producer sent.
+    /// Validates a produced record set against the topic's configuration.
     pub fn new(record_set: Bytes, config: &LogConfig, now_ms: i64) -> Result<Self, AppendError> {
         let mut budget_bytes = usize::MAX;
         Self::within(&record_set, config, now_ms, &mut budget_bytes)
@@ -90,8 +90,9 @@ impl Validated {
         Self { guard, ..self }
     }
 
-    /// Sets the highest sequence at which an unknown producer may start. Its batch with this
-    /// sequence may not have been stored, and later batches must not overtake the retry.
+    /// Sets the highest sequence number accepted from a producer that has no state in the log. The
+    /// producer may have to retry the batch with that sequence, and its later batches must not be
+    /// appended first.
     pub fn with_first_sequence(self, first_sequence: Option<i32>) -> Self {
         Self { first_sequence, ..self }
     }
@@ -105,7 +106,7 @@ impl Validated {
         self.batches.iter().any(|(_, header)| header.is_transactional())
     }
 
-    /// The size of what the producer sent.
+    /// The size in bytes of the record set as the producer sent it.
     pub fn received_bytes(&self) -> usize {
         self.received_bytes
     }

@@ -16,11 +16,12 @@ const PENDING_MAX: usize = 10_000;
 /// waits before a retry.
 const PENDING_EXPIRATION_MS: i64 = 10 * 60 * 1000;
 
-/// Identifies one verification within this process.
+/// A token for one verification (KIP-890) that a partition is part of a producer's transaction. It
+/// is unique within the broker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard(pub u64);
 
-/// A transactional batch that is about to be appended.
+/// The producer fields of a transactional batch, used to verify its transaction before the append.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionalWrite {
     pub producer_id: i64,
@@ -93,9 +94,10 @@ impl Verifications {
         }
     }
 
-    /// Invalidates the producer's guard when a marker is appended. A marker that bumps the epoch
-    /// already fences its own transaction's batches, and must keep the guard of the next
-    /// transaction, which starts while the markers are being written.
+    /// Invalidates the producer's verification guard when a transaction marker is appended. If the
+    /// marker bumps the epoch, a guard of the new epoch is kept: it belongs to the next
+    /// transaction, which can start while markers are being written. The bump already fences the
+    /// old batches.
     pub(crate) fn void(&mut self, marker: &Marker) {
         let is_next =
             |it: &Pending| marker.bumps_epoch() && it.producer_epoch >= marker.producer_epoch;

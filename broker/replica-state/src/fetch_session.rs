@@ -38,12 +38,13 @@ pub struct Entry<K, T> {
 }
 
 impl<K, T> Entry<K, T> {
-    /// Whether these offsets differ from those in the last response.
+    /// Whether the high watermark, last stable offset or log start offset has changed since the
+    /// last Fetch response.
     pub fn differs_from_sent(&self, offsets: [i64; 3]) -> bool {
         self.sent_offsets != Some(offsets)
     }
 
-    /// Records the offsets that the response carries.
+    /// Stores the high watermark, last stable offset and log start offset sent in a Fetch response.
     pub fn record_sent(&mut self, offsets: [i64; 3]) {
         self.sent_offsets = Some(offsets);
     }
@@ -61,7 +62,8 @@ impl<K, T> Entry<K, T> {
 pub enum ReadOutcome {
     /// The reader has caught up. The partition is checked again when one of its offsets changes.
     Complete,
-    /// Records were sent. Only a higher fetch offset from the reader confirms that they arrived.
+    /// The response includes records. The partition is checked again in the next fetch, because
+    /// only a higher fetch offset confirms that they arrived.
     Served,
     /// Records are available, but did not fit into this response.
     LeftOut,
@@ -74,7 +76,8 @@ pub struct Session<K, T> {
     by_key: HashMap<K, u32>,
     next_index: u32,
     peak_len: usize,
-    /// Counts the calls of [`Session::candidates`].
+    /// Counts the calls of [`Session::candidates`], so that each call selects a partition only
+    /// once.
     round: u64,
     left_out: VecDeque<u32>,
     /// The partitions that returned records in the last fetch, or that the current request names.
@@ -128,8 +131,8 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         self.by_key.remove(key).and_then(|index| self.entries.remove(&index))
     }
 
-    /// The partitions to check now, without duplicates. `moved` are those whose offsets changed
-    /// since the last call.
+    /// Returns the session indexes of the partitions that this fetch must read, without duplicates.
+    /// `moved` lists the partitions whose offsets changed since the last call.
     pub fn candidates(&mut self, moved: Vec<u32>) -> Vec<u32> {
         self.round += 1;
         let mut candidates: Vec<u32> = std::mem::take(&mut self.left_out).into();
@@ -144,7 +147,8 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         candidates
     }
 
-    /// Records the outcome for a candidate, which determines when it is checked again.
+    /// Records the result of reading a partition, which decides whether the next fetch reads it
+    /// again.
     pub fn record_outcome(&mut self, index: u32, look: ReadOutcome) {
         match look {
             ReadOutcome::Complete => {}

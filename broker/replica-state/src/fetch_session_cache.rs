@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
-/// A session used within this time is not evicted for another one of its kind (Kafka's
-/// `min.incremental.fetch.session.eviction.ms`).
+/// How long a fetch session must be idle before it can be evicted (Kafka's
+/// `min.incremental.fetch.session.eviction.ms`). A follower can evict a client's session at any
+/// time.
 const EVICTION_MIN_MS: i64 = 120_000;
 /// A client's session is removed after this time without a fetch.
 const IDLE_MAX_MS: i64 = 300_000;
@@ -13,7 +14,7 @@ const IDLE_MAX_MS: i64 = 300_000;
 #[derive(Debug)]
 pub struct SessionCache<S> {
     slots_max: usize,
-    /// How many more partitions the sessions of clients may have.
+    /// How many more partitions fit within the limit that all clients' fetch sessions share.
     free_partitions: usize,
     next_id: i32,
     slots: HashMap<i32, Slot<S>>,

@@ -68,15 +68,16 @@ pub struct Peers<'a> {
     /// The time after its last fetch by which a dead broker would be fenced. A broker that has not
     /// fetched for longer but is still unfenced is therefore alive.
     pub silence_max_ms: i64,
-    /// The broker session timeout. A follower that fetched within this time counts as connected. It
-    /// is at least one long poll shorter than `silence_max_ms`, so that followers that were cut off
-    /// together never look like one silent and one connected follower.
+    /// The broker session timeout. A follower that fetched within this time counts as connected.
+    /// The timeout is at least one long poll shorter than `silence_max_ms`. Otherwise, of two
+    /// followers that lost their connections together, one could look silent and the other
+    /// connected.
     pub session_ms: i64,
     /// Whether the cluster metadata keeps a record of past unclean leader elections.
     pub stores_proofs: bool,
     /// Whether a broker is active and registered with the given broker epoch (-1 matches any).
     pub is_active: &'a dyn Fn(BrokerId, i64) -> bool,
-    /// Returns the time since which this broker has received no Fetch request from the given one.
+    /// Given a broker id, returns the time since which that broker has sent no Fetch request here.
     pub silent_since_ms: &'a dyn Fn(BrokerId) -> i64,
 }
 
@@ -151,7 +152,7 @@ impl Leader {
             if follower.state == ReplicaState::Offline {
                 (follower.log_end_offset, follower.compacted_offset) = (UNKNOWN_OFFSET, 0);
             }
-            // A new member of the ISR gets the full `replica.lag.time.max.ms` before it is removed.
+            // Give a new member of the ISR the full `replica.lag.time.max.ms` to catch up.
             if !before.contains(id) {
                 follower.lagging_since_ms = follower.lagging_since_ms.map(|_| now_ms);
             }
@@ -205,8 +206,8 @@ impl Leader {
         follower.lagging_since_ms = if fetch_offset >= log_end_offset {
             mutants::active(Mutant::CountRestAsLag).then_some(now_ms)
         } else if before != UNKNOWN_OFFSET && fetch_offset >= before {
-            // The follower has reached the log end offset as of its previous fetch, so it is
-            // keeping up.
+            // Restart the lag timer: the follower now has everything that the leader had at the
+            // time of the previous fetch.
             Some(now_ms)
         } else {
             follower.lagging_since_ms.or(Some(now_ms))
@@ -272,9 +273,9 @@ impl Leader {
                 }
             }
         }
-        // Propose even an unchanged ISR to clear the `recovering` flag. If the metadata keeps no
-        // record of unclean elections, followers learn of one only from that flag, so wait until
-        // one of them joins.
+        // After an unclean election, propose the ISR even if it is unchanged, to clear the
+        // `recovering` flag. But if the metadata does not record unclean elections, wait until a
+        // follower joins the ISR, because only that flag tells followers about the election.
         let has_recovered = self.recovering
             && (peers.stores_proofs || self.followers.is_empty())
             && !mutants::active(Mutant::KeepAcceptedLoss);

@@ -33,7 +33,7 @@ pub struct Proofs {
     deleted: BTreeSet<Uuid>,
     /// The leader epoch that began when the replica was last removed from this broker.
     reassigned: BTreeMap<(Uuid, i32), i32>,
-    /// The leader epoch of the last unclean election.
+    /// The leader epoch of each partition's last unclean election, by topic id and partition.
     unclean: BTreeMap<(Uuid, i32), i32>,
 }
 
@@ -83,8 +83,8 @@ impl Proofs {
         let key = (log.topic_id, log.partition);
         let topic = image.topic_by_id(&log.topic_id);
         let partition = topic.and_then(|topic| image.partition(&topic.name, log.partition));
-        // Prefer the epoch of this replica's last removal that the partition's metadata stores,
-        // from `janus.version` 4 on.
+        // Find the leader epoch in which the replica was last removed from this broker. Prefer the
+        // value in the partition's metadata, which is stored from `janus.version` 4 on.
         let removal_epoch =
             partition.and_then(|it| it.removal_epoch(me)).or(self.reassigned.get(&key).copied());
         let unclean_epoch =

@@ -48,7 +48,8 @@ pub struct Acknowledgement {
     pub compacted_offset: i64,
 }
 
-/// The consequences of a record that the leader cannot read.
+/// The result of reporting an unreadable record with [`Replica::mark_unreadable`]: whether the
+/// corruption is newly found, and whether another replica can take over as leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// Whether this is now the lowest offset that is known to be unreadable.
@@ -62,7 +63,7 @@ pub struct Damage {
 pub struct IsrProposal {
     pub leader_epoch: i32,
     pub partition_epoch: i32,
-    /// The members with the broker epochs of their last fetches (KIP-903).
+    /// The proposed ISR: each broker id with the broker epoch of its last fetch (KIP-903).
     pub isr: Vec<(BrokerId, i64)>,
 }
 
@@ -91,8 +92,8 @@ pub struct Replica<P, R> {
     is_in_isr: bool,
     /// The topic's `min.insync.replicas`.
     min_isr: usize,
-    /// The first offset that the disk cannot read. Such a leader resigns. As a follower, it sets
-    /// the rest of the log aside and fetches it again
+    /// The offset of the first unreadable record in the log. If it is set, a leader resigns, and a
+    /// follower truncates its log there, keeps a backup, and fetches the records again
     /// ([`Replica::take_truncation_offset`]).
     damage: Option<i64>,
     /// Whether this leader resigns because it could not repair a corrupt batch. It keeps its log.
@@ -291,8 +292,8 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// Sets the offset from which records await a sync, if any do. Call it before
-    /// [`Replica::appended`].
+    /// Sets the offset from which records must be flushed to disk before they are acknowledged
+    /// (`flush.messages`); `None` if no flush is due. Call it before [`Replica::appended`].
     pub fn set_flush_limit(
         &mut self,
         limit: Option<i64>,
@@ -315,7 +316,8 @@ impl<P, R> Replica<P, R> {
         self.advance_high_watermark(log_end_offset, &mut effects);
     }
 
-    /// Call it after the log start offset has advanced. Forgets any corruption below it.
+    /// Handles an advance of the log start offset: forgets any corruption below that offset, and
+    /// wakes the delayed requests that watch the log.
     pub fn log_start_moved(
         &mut self,
         log_start_offset: i64,
@@ -432,14 +434,15 @@ impl<P, R> Replica<P, R> {
         self.removal_bound = offset;
     }
 
-    /// Call it after the log was truncated to `log_end_offset`. Forgets any corruption from there
-    /// on.
+    /// Handles a log truncation: caps the high watermark at `log_end_offset`, and forgets any
+    /// corruption in the removed records.
     pub fn truncated(&mut self, log_end_offset: i64) {
         self.high_watermark = self.high_watermark.min(log_end_offset);
         self.damage = self.damage.filter(|offset| *offset < log_end_offset);
     }
 
-    /// Call it after the log was emptied and restarted at `offset`.
+    /// Resets the high watermark and forgets any corruption, after the log was emptied and
+    /// restarted at `offset`.
     pub fn restarted_at(&mut self, offset: i64) {
         self.high_watermark = offset;
         self.damage = None;
@@ -462,8 +465,8 @@ impl<P, R> Replica<P, R> {
         self.hands_over = hands_over && matches!(self.role, Role::Leader(_));
     }
 
-    /// The offset at which to truncate an unreadable log now. `None` while the replica is in the ISR or
-    /// the ELR, because it could be elected before it has fetched the lost records again.
+    /// The offset at which to truncate an unreadable log now. `None` while the replica is in the
+    /// ISR or the ELR, because it could be elected before it has fetched the lost records again.
     ///
     /// Call it only right after [`Replica::apply`] has returned `Following`. Nothing has been
     /// fetched in the new leader epoch yet, so the leader does not rely on the truncated records.
@@ -541,7 +544,8 @@ impl<P, R> Replica<P, R> {
         self.readers.unsubscribe(key);
     }
 
-    /// Rearms a subscription before its reader reads, so that the next change notifies it again.
+    /// Re-enables notifications for a subscribed reader, such as a delayed fetch. Call it before
+    /// each read, so that the reader learns of the next offset change.
     pub fn rearm(&mut self, key: usize) {
         self.readers.rearm(key);
     }

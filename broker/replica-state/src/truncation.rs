@@ -69,8 +69,9 @@ impl TruncationGuard {
     /// The offset at which the follower must halt, if any, when its fetch offset is out of range
     /// and it would restart at `leader_start_offset`.
     pub fn out_of_range(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
-        // If the log is not behind, the leader does not know its last epoch: the leader was elected
-        // from outdated metadata.
+        // A fetch offset is also out of range if the leader does not know this log's last epoch,
+        // after an election from outdated metadata. So discard the log only if it ends below the
+        // leader's log start offset.
         let is_behind = log.end_offset < leader_start_offset;
         let has_expired = is_behind && log.hold.is_none() && !self.missed_unclean_election(log);
         halt_at(log, log.start_offset).filter(|_| !has_expired)

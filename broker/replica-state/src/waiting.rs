@@ -18,7 +18,7 @@ pub enum Effect<'a, P, R> {
     Woken(&'a R),
 }
 
-/// Producers, ordered by the offset that they wait for.
+/// Delayed produce requests, ordered by the offset that they wait for.
 #[derive(Debug)]
 pub(crate) struct Producers<P>(VecDeque<(i64, P)>);
 
@@ -44,16 +44,17 @@ impl<P> Producers<P> {
     }
 }
 
-/// The offset whose change wakes a reader.
+/// Which of a partition's offsets must change to wake a delayed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moves {
-    /// For followers, which wait for any append.
+    /// Wake when the log end offset advances. Used by follower fetches.
     LogEnd,
-    /// For followers that serve consumers, and so need the high watermark without delay.
+    /// Wake when the log end offset or the high watermark advances. Used by followers that serve
+    /// consumers, which need the high watermark without delay.
     LogEndOrHighWatermark,
-    /// For consumers, which read up to the high watermark.
+    /// Wake when the high watermark advances. Used by consumer fetches.
     HighWatermark,
-    /// For DeleteRecords, which waits for the log start offsets of the followers.
+    /// Wake when a follower's log start offset advances. Used by DeleteRecords.
     LogStart,
 }
 
@@ -107,7 +108,8 @@ impl<R> Readers<R> {
         self.slots.shrink_to(4);
     }
 
-    /// Rearms a subscription before its reader reads, so that the next change notifies it again.
+    /// Re-enables notifications for a subscribed reader, such as a delayed fetch. Call it before
+    /// each read, so that the reader learns of the next offset change.
     pub(crate) fn rearm(&mut self, key: usize) {
         if let Some(Some(subscription)) = self.slots.get_mut(key) {
             subscription.notified = false;

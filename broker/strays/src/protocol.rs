@@ -31,7 +31,8 @@ pub enum StraysRequest {
         topic: String,
         topic_id: Uuid,
     },
-    /// Creates the partitions that the metadata lacks. `replicas` starts at partition 0.
+    /// Creates the topic's partitions that are missing from the cluster metadata. `replicas[i]`
+    /// lists the brokers of partition `i`.
     Create {
         topic: String,
         topic_id: Uuid,

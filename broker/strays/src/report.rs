@@ -23,8 +23,8 @@ pub struct Report {
     /// The partitions with corrupt records that no other replica has supplied.
     #[serde(default)]
     pub corrupt: Vec<String>,
-    /// Whether the broker is in a controlled shutdown, which Kafka's APIs do not show. Only in the
-    /// response to [`crate::StraysRequest::Status`], and not from release 0.2.0.
+    /// Whether the broker is in a controlled shutdown, which Kafka's APIs do not show. Set only in
+    /// the response to [`crate::StraysRequest::Status`]. Release 0.2.0 omits it.
     #[serde(default)]
     pub is_stopping: Option<bool>,
     /// The partitions that the broker leads with a read-only replica. Filled only in the response
@@ -79,13 +79,14 @@ pub struct StrayId {
 pub enum Reason {
     /// The metadata does not assign the log to the broker.
     Unassigned,
-    /// Left by an earlier version, or by Apache Kafka.
+    /// No reason was recorded: an earlier release or Apache Kafka set the log aside.
     Unknown,
-    /// The leader lacks these records, and their loss was accepted.
+    /// The records were truncated from a replica's log because the new leader's log lacks them,
+    /// after an unclean election or an operator's command.
     Truncated,
-    /// The broker has another log of the same partition.
+    /// The log was set aside because the broker has another log of the same partition.
     Superseded,
-    /// The log did not open, and was replicated again.
+    /// The log was set aside because it failed to open, and the partition was replicated again.
     Corrupt,
 }
 

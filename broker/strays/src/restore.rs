@@ -12,7 +12,7 @@ use crate::report::{Reason, Report, Selection, Stray};
 /// A bound on partition indexes. The assignment of one topic cannot hold this many partitions.
 const PARTITIONS_MAX: i32 = 150_000;
 
-/// A topic in the metadata.
+/// A topic that already exists in the cluster metadata when a restore is planned.
 #[derive(Clone, Debug)]
 pub struct ExistingTopic {
     pub name: String,
@@ -28,7 +28,7 @@ pub struct RestoreOptions {
     pub replace: bool,
     /// Create a partition empty if there is no log to restore it from.
     pub allow_missing: bool,
-    /// A random id, for a topic that cannot have its original one.
+    /// A random topic id, used if the restored topic cannot keep its original id.
     pub new_topic_id: Uuid,
 }
 
@@ -122,8 +122,9 @@ pub fn plan_restore(
         replaced: Vec::new(),
         requests: Vec::new(),
     };
-    // Fill gaps with empty partitions only on request, or under a new topic id: under the original
-    // id, they would reuse the offsets of logs that may still exist.
+    // Create empty partitions in place of missing logs only if the operator allows it, or if the
+    // topic gets a new id. Under the original id, they would reuse the offsets of logs that may
+    // still exist.
     let allow_missing = options.allow_missing || first.topic_id != Some(topic_id);
     let mut replicas = Vec::new();
     for copies in sources.chunk_by(|a, b| a.partition == b.partition) {
@@ -158,7 +159,8 @@ impl Plan {
         &self.requests
     }
 
-    /// Plans a new partition from its surviving logs, given best first, and returns its replicas.
+    /// Plans the creation of a partition from its surviving logs (`copies`, best first). Returns
+    /// the ids of the brokers that become its replicas.
     fn create(&mut self, copies: &[Source]) -> Vec<i32> {
         let (mut replicas, mut seen) = (Vec::new(), BTreeSet::new());
         for copy in copies.iter().filter(|it| seen.insert(it.broker)) {
@@ -177,8 +179,9 @@ impl Plan {
     }
 }
 
-/// Collects the logs to restore from that match the selection. Followers that stopped replicating
-/// take precedence: they are the current incident, and logs set aside may be from earlier ones.
+/// Collects the logs that match `selection`, as sources for a restore. Prefers the logs of
+/// followers that stopped replicating, because logs that were set aside may be from an earlier
+/// incident.
 fn select(
     reports: &BTreeMap<i32, Report>,
     selection: &Selection,

@@ -4,10 +4,18 @@
 //! `__transaction_state`. Each record there is the whole [`Metadata`] of one transactional id.
 //!
 //! ```text
-//!  InitProducerId       add partitions        EndTxn, timeout, fencing        all markers replicated
-//!  -------------> Empty -------------> Ongoing -----------------------> Prepare* --------------------> Complete*
-//!                                         ^                                                               |
-//!                                         +------------------------ add partitions -----------------------+
+//!   | InitProducerId
+//!   v
+//! Empty
+//!   | add partitions
+//!   v
+//! Ongoing <-------------------------+
+//!   | EndTxn, timeout or fencing    |
+//!   v                               |
+//! PrepareCommit or PrepareAbort     | add partitions
+//!   | all markers replicated        |
+//!   v                               |
+//! CompleteCommit or CompleteAbort --+
 //! ```
 //!
 //! `transitions` decides what an operation does to the metadata. `shard` runs the operations of an

@@ -20,7 +20,7 @@ pub struct Listed {
     pub state: State,
 }
 
-/// The filters that a shard applies.
+/// The state, producer id and duration filters of a ListTransactions request.
 #[derive(Clone, Debug)]
 pub struct Filter {
     states: Vec<State>,
@@ -54,8 +54,8 @@ impl Filter {
     }
 }
 
-/// A regular expression for whole transactional ids. It can be slow, so it is applied outside the
-/// shards.
+/// The ListTransactions regex, which must match a whole transactional id. Matching can be slow, so
+/// it runs outside the coordinator's shards.
 #[derive(Debug)]
 pub struct IdPattern(Regex);
 

@@ -19,7 +19,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// The checks that need no state. Their errors take precedence over NOT_COORDINATOR.
+    /// Validates the request without any coordinator state. These errors take precedence over
+    /// NOT_COORDINATOR.
     pub fn validate(&self, config: &Config) -> Result<(), ErrorCode> {
         match self {
             Self::Run(id, _) | Self::Describe(id) if id.is_empty() || id.len() > ID_BYTES_MAX => {
@@ -90,11 +91,13 @@ pub struct Markers {
     pub partitions: Partitions,
     /// The transaction is aborted because of its timeout.
     pub timed_out: bool,
-    /// The transaction began before this shard was loaded, and so perhaps before a metadata recovery.
+    /// Whether the coordinator loaded the transaction from its log. Such a transaction may predate
+    /// a recovery of lost cluster metadata.
     pub inherited: bool,
 }
 
-/// The result of the [`Call`] of the same name.
+/// The result of work that the broker did for the coordinator. Each variant belongs to the [`Call`]
+/// variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     ProducerId(Name, Result<i64, ErrorCode>),

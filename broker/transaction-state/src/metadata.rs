@@ -41,7 +41,8 @@ impl Producer {
 /// The transaction protocol of a producer. The values are Kafka's transaction versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// The epoch changes only with InitProducerId and fencing.
+    /// The transaction protocol before KIP-890: the producer epoch changes only with InitProducerId
+    /// and fencing.
     Classic = 0,
     /// KIP-890: the end of every transaction bumps the epoch.
     EpochBump = 2,
@@ -110,8 +111,8 @@ pub struct Metadata {
     /// The new producer id to use once the prepared transaction completes, if the current id has
     /// run out of epochs.
     pub(crate) next_producer_id: Option<i64>,
-    /// The id and epoch of the same producer instance before the latest epoch bump. Kafka's records
-    /// have no field for it.
+    /// The producer's id and epoch before its latest epoch bump. Kept only in memory, because
+    /// Kafka's `__transaction_state` records have no field for it.
     pub(crate) bumped_from: Option<Producer>,
 }
 
@@ -121,7 +122,8 @@ impl Metadata {
         self.next_producer_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
     }
 
-    /// An estimate of the memory that the entry takes, with the overhead of half-empty tree nodes.
+    /// Estimates the memory used by this transactional id and its metadata, including B-tree
+    /// overhead.
     pub(crate) fn size_bytes(&self, id: &str) -> usize {
         256 + id.len() + 48 * self.partitions.len()
     }

@@ -46,13 +46,13 @@ pub struct Coordinator {
     config: Config,
     ids: BTreeMap<Name, Metadata>,
     busy: BTreeMap<Name, Busy>,
-    /// The ids whose ongoing transaction was loaded from the log.
+    /// The transactional ids whose ongoing transaction was loaded from the log.
     inherited: BTreeSet<Name>,
     writes: BTreeMap<WriteId, Change>,
     last_write: u64,
     /// The size of the metadata in `ids` and `writes`.
     state_bytes: usize,
-    /// The last warning, so that retries do not repeat it.
+    /// The last warning that was logged, so that client retries do not log it again.
     warned: Option<String>,
     timers: Timers,
     effects: Effects,
@@ -65,16 +65,16 @@ struct Busy {
     queue: VecDeque<(Option<ReplyToken>, Operation)>,
 }
 
-/// A write that takes effect when it is replicated.
+/// An update of a transactional id's metadata, which takes effect once its record is replicated.
 #[derive(Debug)]
 struct Change {
     id: Name,
-    /// The id's metadata after the write; `None` if the id expires.
+    /// The transactional id's metadata after the write; `None` if the write expires the id.
     next: Option<Metadata>,
     timed_out: bool,
 }
 
-/// What a shard holds, for the metrics.
+/// The gauge metrics of one transaction coordinator shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gauges {
     pub ids: BTreeMap<State, usize>,
@@ -242,13 +242,15 @@ impl Coordinator {
         }
     }
 
-    /// Runs the queued operations after the id's pending write or call has finished.
+    /// Runs a transactional id's queued operations, once the log write, markers or producer id
+    /// allocation that blocked them has finished.
     fn resume(&mut self, id: &Name, unused_producer_id: Option<i64>, moment: &Moment<'_>) {
         let queue = self.busy.remove(id).unwrap_or_default().queue;
         self.run(id, queue, unused_producer_id, moment);
     }
 
-    /// Runs operations until one of them makes the id busy.
+    /// Runs a transactional id's operations in order, until one must wait for a log write, markers
+    /// or a new producer id.
     fn run(
         &mut self,
         id: &Name,
@@ -415,7 +417,8 @@ impl Coordinator {
         match self.busy.get_mut(id) {
             None => self.run(id, [abort].into(), None, moment),
             Some(busy) if busy.queue.contains(&abort) => {}
-            // Queue the abort first. At the back of the queue, it could hit the next transaction.
+            // Put the abort at the front of the queue. At the back, it could abort the producer's
+            // next transaction instead.
             Some(busy) => busy.queue.push_front(abort),
         }
     }
@@ -442,7 +445,8 @@ impl Coordinator {
         }
     }
 
-    /// Fails all waiting requests of an id after its pending write or call has failed.
+    /// Fails all waiting requests of a transactional id, because the work that they wait for has
+    /// failed.
     fn reject_all(&mut self, id: &Name, code: ErrorCode) {
         for token in self.busy.remove(id).unwrap_or_default().into_tokens() {
             self.reply(id, Some(token), Err(code));

@@ -9,10 +9,12 @@ use mutants::Mutant;
 use crate::messages::{Operation, Response};
 use crate::metadata::{Metadata, Partitions, Producer, Protocol, State};
 
-/// What a decision depends on besides the metadata.
+/// The inputs to a transaction state transition, other than the operation and the transactional
+/// id's metadata.
 pub(crate) struct Inputs {
     pub(crate) wall_ms: i64,
-    /// The newest protocol that the cluster has enabled. The coordinator's own aborts use it.
+    /// The newest transaction protocol that `transaction.version` enables. Used for aborts that the
+    /// coordinator initiates.
     pub(crate) protocol: Protocol,
     /// A freshly allocated producer id, present when deciding again after
     /// [`Decision::NeedsProducerId`].
@@ -24,7 +26,8 @@ pub(crate) enum Decision {
     Respond(Response),
     /// Write this metadata, and respond once it is replicated.
     Write(Metadata),
-    /// Write this PrepareAbort metadata and complete the abort, then decide on the operation again.
+    /// The ongoing transaction must be aborted first. Write this PrepareAbort metadata, complete
+    /// the abort, and then retry the operation.
     AbortFirst(Metadata),
     NeedsProducerId,
 }
@@ -168,8 +171,8 @@ fn is_end_retry(current: &Metadata, producer: Producer, protocol: Protocol) -> b
     matches!(current.state, State::CompleteCommit | State::CompleteAbort)
         && match protocol {
             Protocol::Classic => producer == current.producer,
-            // A classic transaction does not bump the epoch. After one, a bump came from another
-            // producer's InitProducerId, so this is not a retry.
+            // Count a bumped epoch as a retry only if the completed transaction used KIP-890. After
+            // a classic transaction, the bump came from another producer's InitProducerId.
             Protocol::EpochBump => current.protocol == protocol && (bumped || overflowed),
         }
 }
@@ -204,7 +207,7 @@ fn fence(current: &Metadata, may_recover: bool, inputs: &Inputs) -> Option<Metad
     })
 }
 
-/// Moves the ongoing transaction, or else a new one, to `state`.
+/// Returns the metadata after a transition to `state`. Starts a new transaction if none is ongoing.
 fn advance(current: &Metadata, state: State, protocol: Protocol, inputs: &Inputs) -> Metadata {
     Metadata {
         state,

@@ -296,7 +296,7 @@ impl Runner {
                     format!("{:?}", all.iter().map(|it| &it.transactional_id).collect::<Vec<_>>())
                 }
             };
-            // A reply to an earlier request shows how many requests ago that one was sent.
+            // Prefix a delayed reply with `(-N)`, meaning that its request was sent N requests ago.
             match self.last_token - token.0 {
                 0 => writeln!(self.output, "> {text}")?,
                 ago => writeln!(self.output, "> (-{ago}) {text}")?,

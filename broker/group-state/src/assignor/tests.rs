@@ -1,4 +1,4 @@
-//! Properties of both assignors.
+//! Property tests of the range and uniform assignors.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

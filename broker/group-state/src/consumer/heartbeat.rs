@@ -104,7 +104,8 @@ impl ConsumerGroup {
         let id = &request.member_id;
         self.member(id, request.instance_id.as_ref())?;
         if request.member_epoch == STATIC_LEAVE_EPOCH {
-            // The member's partitions stay reserved until its session times out.
+            // Mark the static member as having left, but keep its partitions reserved until its
+            // session times out.
             let current = self.state.current(id);
             let assigned = current.assigned.keys().map(|partition| (*partition, 0)).collect();
             let left =

@@ -18,9 +18,9 @@ const RECORD_OVERHEAD: usize = 24;
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    /// The changes of the operation in progress.
+    /// The group changes made by the request or timeout that is being handled.
     open: Batch,
-    /// The batches that are not replicated yet. The first one is in flight.
+    /// The batches of group changes that are not replicated yet. Only the first is being written.
     batches: VecDeque<Batch>,
     /// The write in flight has exceeded `offsets.commit.timeout.ms`. It may still succeed.
     is_overdue: bool,
@@ -39,13 +39,14 @@ pub(super) fn size(record: &Record) -> usize {
 }
 
 impl ConsumerGroup {
-    /// Applies a change as part of the operation in progress.
+    /// Applies a change to the group, and adds its record to the current operation's batch.
     pub(super) fn change(&mut self, change: Change) {
         self.append(records::encode(&self.id, &change));
         self.journal.open.undo.push(self.state.apply(change));
     }
 
-    /// Adds a record that does not change the state of this group.
+    /// Adds a `__consumer_offsets` record to the current operation's batch, without applying it to
+    /// the group's state.
     pub(super) fn append(&mut self, record: Record) {
         self.journal.open.bytes += size(&record);
         self.journal.open.records.push(record);

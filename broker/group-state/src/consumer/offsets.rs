@@ -51,9 +51,10 @@ impl ConsumerGroup {
         if unowned.is_empty() {
             return Ok(None);
         }
-        // If the member had a topic that was deleted, reject all partitions that it does not own.
-        // Any of them may be meant for that topic: clients commit by name (or look up the id when
-        // sending), and the group does not store the names of deleted topics.
+        // If the member was assigned a topic that was since deleted, reject its commits for all
+        // partitions that it does not own. Any of those commits may be meant for the deleted topic:
+        // clients commit by name (or look up the id when sending), and the group does not store the
+        // names of deleted topics.
         let revoked_epoch = self.deleted_topic_epochs.get(&commit.member_id);
         if revoked_epoch.is_some_and(|it| epoch <= *it) || current.has_deleted_topic(cluster) {
             return Ok(Some(RejectedPartitions { partitions: unowned, error: lost(knows_epochs) }));
@@ -91,10 +92,12 @@ fn stale(knows_epochs: bool) -> GroupError {
     if knows_epochs { GroupError::StaleMemberEpoch } else { GroupError::IllegalGeneration }
 }
 
-/// The error for an offset that must not be sent again. After STALE_MEMBER_EPOCH (librdkafka) and
-/// UNKNOWN_TOPIC_OR_PARTITION (Java), clients repeat the commit with their next epoch, in which it
-/// would be valid. In the consumer protocol, both treat UNKNOWN_MEMBER_ID as a failed commit, and
-/// stay in the group. ILLEGAL_GENERATION makes a classic member rejoin, and aborts a transaction.
+/// Returns an error that makes the client give up an offset commit instead of retrying it.
+///
+/// In the consumer protocol that is UNKNOWN_MEMBER_ID: librdkafka and the Java client fail the
+/// commit and stay in the group. Otherwise it is ILLEGAL_GENERATION, which makes a classic member
+/// rejoin and aborts a transaction. After STALE_MEMBER_EPOCH (librdkafka) or
+/// UNKNOWN_TOPIC_OR_PARTITION (Java), the client would retry in its next epoch, and succeed.
 fn lost(knows_epochs: bool) -> GroupError {
     if knows_epochs { GroupError::UnknownMemberId } else { GroupError::IllegalGeneration }
 }

@@ -13,7 +13,7 @@ use crate::{Name, TopicNames};
 /// the metadata keeps changing.
 const REFRESH_INTERVAL_MIN_MS: i64 = 1_000;
 
-/// The latest evaluation of a regular expression.
+/// The state of the latest search for the topics that match a subscription regex.
 #[derive(Debug)]
 pub(super) struct Refresh {
     running: Option<JobId>,

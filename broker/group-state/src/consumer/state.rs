@@ -16,7 +16,8 @@ use crate::{Name, PartitionId, Partitions, TopicNames, by_topic};
 /// The epoch of a group before its first assignment. Member epoch 0 is reserved for joining.
 const INITIAL_EPOCH: i32 = 1;
 
-/// The new value of one record; `None` is a tombstone.
+/// A change to a consumer group's state, stored as one `__consumer_offsets` record. `None` is a
+/// tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
     GroupEpoch(Option<GroupEpoch>),

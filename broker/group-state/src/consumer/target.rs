@@ -1,4 +1,4 @@
-//! The group epoch, and the target assignment that follows it.
+//! Bumps a consumer group's epoch, and computes the target assignment for the new epoch.
 
 use coordinator_state::{Cluster, Topic};
 use mutants::Mutant;

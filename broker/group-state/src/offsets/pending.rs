@@ -20,7 +20,7 @@ impl Offsets {
         self.pending.get(group_id, topic, partition).is_some()
     }
 
-    /// Stores a transactional record that `write` appends.
+    /// Stores a transactional offset commit as pending. `write` is the write that appends it.
     pub(crate) fn stage_pending(
         &mut self,
         write: WriteId,
@@ -35,8 +35,8 @@ impl Offsets {
         });
     }
 
-    /// Called when the record is replicated. It replaces the earlier records of its transaction,
-    /// and the producer's next marker commits or aborts it.
+    /// Marks a transactional offset commit as replicated, so that the producer's next transaction
+    /// marker commits or aborts it. Drops that transaction's earlier commits for the partition.
     pub(crate) fn confirm_pending(&mut self, write: WriteId, producer_id: i64, key: &OffsetKey) {
         self.update_pending(key, |records| {
             let is_own = |it: &Pending| it.producer_id == producer_id && it.write <= write;
@@ -64,7 +64,8 @@ impl Offsets {
         }
     }
 
-    /// Overrides earlier pending offsets when a non-transactional record is replicated.
+    /// Invalidates a partition's earlier offset commits in open transactions, once a later
+    /// non-transactional commit or tombstone for it is replicated.
     pub(super) fn supersede_pending(
         &mut self,
         write: WriteId,

@@ -19,7 +19,8 @@ fn recreate(it: &mut Harness) {
     it.replicate();
 }
 
-/// A commit of partition 0 after the broker has resolved its topic name to the new topic.
+/// Builds an offset commit for partition 0 with the recreated topic's id, as the broker does when a
+/// client commits by topic name.
 fn by_name(member_id: &str, epoch: i32, offset: i64) -> CommitOffsets {
     let mut request = commit(member_id, epoch, 0, offset);
     request.topics[0].topic_id = NEW_ID;

@@ -21,7 +21,7 @@ pub(crate) const TOPIC: &str = "orders";
 pub(crate) const TOPIC_ID: Uuid = Uuid::from_u128(1);
 pub(crate) const REBALANCE_TIMEOUT_MS: i32 = 30_000;
 
-/// A heartbeat with all fields.
+/// Builds a ConsumerGroupHeartbeat with all fields set.
 pub(crate) fn beat(member_id: &str, member_epoch: i32, owned: &[i32]) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         group_id: GROUP.into(),

@@ -20,15 +20,16 @@ const WRITE_BYTES: usize = 512 * 1024;
 /// (`log.cleaner.io.max.bytes.per.second`) or cancel.
 type Progress<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
 
-/// A cleaning in progress.
+/// One run of the log cleaner over a log, while it is in progress.
 pub struct Cleaning<'a> {
     pub(super) plan: CleanPlan,
     pub(super) transactions: Transactions,
     pub(super) map: &'a mut OffsetMap,
     pub(super) now_ms: i64,
-    /// The offset map covers all dirty records below this offset.
+    /// The offset at which this cleaner run ends. The offset map has the keys of all dirty records
+    /// below it.
     pub(super) end_offset: i64,
-    /// Where the segment that is being written must end.
+    /// The offset at which the cleaned segment that is being written must end.
     pub(super) segment_end_offset: i64,
     /// The tombstones and markers that were removed so far are below this offset.
     pub(super) purged_offset: i64,
@@ -95,8 +96,8 @@ impl Cleaning<'_> {
         }))
     }
 
-    /// Where the cleaning ends, if it is complete and the log was not truncated since it was
-    /// planned.
+    /// The offset up to which this cleaner run has compacted the log. `None` if segments remain to
+    /// be cleaned, or if the log was truncated after the run was planned.
     pub(super) fn cleaned_offset(&self, truncations: u32) -> Option<i64> {
         (self.plan.sources.is_empty() && self.plan.truncations == truncations)
             .then_some(self.end_offset)

@@ -33,7 +33,8 @@ impl Cleaning<'_> {
         builder.build().map(Some)
     }
 
-    /// Returns an empty batch if the header must be retained, or `None` to drop the batch.
+    /// Handles a batch whose records are all removed. Returns an empty batch if its header must be
+    /// retained, or `None` to drop it.
     pub(super) fn without_records(
         &self,
         header: &BatchHeader,
@@ -71,9 +72,9 @@ impl Cleaning<'_> {
             }
             return builder.build().map(Some);
         }
-        // Keep the marker until all replicas have compacted up to the first dirty offset. One that
-        // has not may still have the transaction's records, which are superseded here, and pass
-        // them to a new replica, which then needs the marker.
+        // Keep the transaction marker until all replicas have compacted up to the first dirty
+        // offset. A replica that has compacted less may still have the transaction's records. It
+        // could pass them to a new replica, which would then need the marker.
         let required = header.next_offset().max(self.plan.cleanable.first_dirty_offset);
         let is_unused =
             self.plan.removal_bound >= required || mutants::active(Mutant::DropMarkerEarly);
@@ -84,8 +85,9 @@ impl Cleaning<'_> {
         Ok((!is_removed).then_some(batch))
     }
 
-    /// Raises `purged_offset` because a tombstone or marker below `offset` is removed. Rounds up to
-    /// the offset that all replicas have compacted, so that most cleanings persist only one value.
+    /// Records in `purged_offset` that a tombstone or marker below `offset` was removed. Rounds up
+    /// to the offset that all replicas have compacted, so that most cleaner runs have to persist
+    /// `purged_offset` only once.
     fn note_purged(&mut self, offset: i64) {
         let compacted = self.plan.cleanable.first_dirty_offset.min(self.plan.removal_bound);
         self.purged_offset = self.purged_offset.max(offset).max(compacted);

@@ -9,7 +9,7 @@ use crate::abort_index::AbortedTransaction;
 use crate::aborted::AbortLookup;
 use crate::disk::StorageError;
 
-/// Aborts are loaded for this many offsets at a time.
+/// The cleaner loads aborted transactions for a window of this many offsets at a time.
 const WINDOW_OFFSETS: i64 = 1 << 18;
 
 pub(super) struct Transactions {
@@ -44,8 +44,9 @@ impl Transactions {
         Ok(next.map(|(_, it)| *it).filter(|it| it.first_offset <= offset))
     }
 
-    /// Notes that the batch's transaction has data in the log, so that its marker is kept. This
-    /// holds even if this pass removes the batch: a crash may swap in only some cleaned segments.
+    /// Notes that the batch's transaction has data in the log, so that the cleaner keeps the
+    /// transaction's marker. The marker is kept even if this pass removes the batch, because a
+    /// crash may leave only some of the segments replaced.
     pub(super) fn observe(&mut self, header: &BatchHeader) {
         if header.is_transactional() {
             self.open.insert(header.producer_id);

@@ -43,7 +43,8 @@ impl ColdRead {
         Some((extent.file.clone(), bytes))
     }
 
-    /// A position before which all batches are below the limit offset.
+    /// The file position at which a zero-copy read must stop, so that it sends no batch at or above
+    /// `limit_offset`.
     fn visible_end(&self, extent: &Extent, mode: ReadMode<'_>) -> Option<u32> {
         let limit = self.bounds.limit_offset;
         if extent.offsets.end < limit {

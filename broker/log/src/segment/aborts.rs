@@ -6,7 +6,7 @@ use super::{Home, Segment};
 use crate::abort_index::{AbortIndex, AbortedTransaction};
 use crate::disk::{self, DiskFile, StorageError};
 
-/// The file id of the transaction index, relative to that of the segment.
+/// Added to a segment's `file_id` to get the key of its transaction index in the open file cache.
 const FILE_NUMBER: u64 = 3;
 
 impl Segment {
@@ -86,7 +86,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Atomically replaces the index by the one in `file`.
+    /// Atomically replaces the segment's transaction index with `file`.
     pub(crate) fn replace_aborts(
         &mut self,
         home: &Home,

@@ -24,7 +24,7 @@ pub(crate) struct IntactBatches {
     size: u32,
     /// The file position after the last batch or corrupt range that was returned.
     position: u32,
-    /// The offsets that later batches may have.
+    /// The segment's offsets that the scan has not passed yet. The next batch must be within them.
     offsets: Range<i64>,
 }
 
@@ -39,7 +39,7 @@ impl IntactBatches {
         Ok(Self { scan: Scanner::new(file.clone(), 0, end), file, size, position: 0, offsets })
     }
 
-    /// The segment's offsets after the last batch or corrupt range that was returned.
+    /// The part of the segment's offset range that the scan has not passed yet.
     pub(crate) fn remaining_offsets(&self) -> Range<i64> {
         self.offsets.clone()
     }
@@ -79,8 +79,9 @@ impl IntactBatches {
         Ok(Some(Found::Corrupt { bytes: at..position, offsets, error }))
     }
 
-    /// The base offset in `bytes` if their header says that they are exactly one batch. Another
-    /// replica then need not supply the offsets that compaction has removed before it.
+    /// If the corrupt `bytes` are exactly one batch according to their length field, returns that
+    /// batch's base offset. A repair can then start there, and need not fetch the preceding
+    /// offsets, which compaction has removed.
     fn single_batch_offset(
         &self,
         bytes: Range<u32>,
@@ -93,7 +94,8 @@ impl IntactBatches {
         let (mut fields, size) = (&start[..], bytes.len());
         let (base_offset, length) = (fields.get_i64(), fields.get_i32());
         let is_single = usize::try_from(length) == Ok(size - (HEADER_BYTES - fields.len()));
-        // Distrust the base offset if the CRC is valid, because it must then be the corrupt field.
+        // If the CRC of this corrupt batch is valid, the corruption must be in the base offset,
+        // which the CRC does not cover. Do not use the base offset then.
         let is_trusted = is_single && valid_batches(self.file.clone(), bytes)?.is_empty();
         Ok((is_trusted && offsets.contains(&base_offset)).then_some(base_offset))
     }
@@ -118,7 +120,8 @@ impl IntactBatches {
         Ok(true)
     }
 
-    /// Reads the next batch that has a valid CRC and fits, and returns its position.
+    /// Returns the position and header of the next batch that has a valid CRC and plausible
+    /// offsets, skipping corrupt bytes.
     fn read_or_skip(&mut self) -> Result<Option<(u32, BatchHeader)>, StorageError> {
         let at = self.scan.position();
         if let Ok((header, _)) = self.read()? {

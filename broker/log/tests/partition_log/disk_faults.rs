@@ -91,7 +91,8 @@ fn a_log_that_takes_80_percent_of_its_disk_is_compacted() {
         let key = log.log_end_offset() % 250;
         put(&mut log, key, Some(&[0; 200]));
     }
-    // Small segments must not be merged into one for which there is no space.
+    // Allow segments larger than the disk. The cleaner must still merge only as many segments as
+    // fit into the free space.
     log.update_config(compacted(1 << 30));
     let before = log.size_bytes();
 

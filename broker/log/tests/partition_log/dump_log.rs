@@ -67,7 +67,7 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
         line if line.contains(" is followed by ") => {
             offsets == Offsets::Consecutive && !line.starts_with("-1 ")
         }
-        // The tool's logger prints one warning because it has no configuration.
+        // Ignore the warning that DumpLogSegments prints because its logger has no configuration.
         line => !line.contains("Reconfiguration") && !line.contains("logger"),
     };
     let complaints: Vec<&str> = stderr.lines().filter(complaint).collect();
@@ -77,7 +77,7 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
     stdout
 }
 
-/// Runs the tool's checks on all segments, snapshots and indexes of the log.
+/// Runs DumpLogSegments' checks on all segments, snapshots and indexes of the log.
 fn check(directory: &Path, batches: usize, offsets: Offsets) {
     let contents = [files(directory, ".log"), files(directory, ".snapshot")].concat();
     let logs = dump(&contents, &["--deep-iteration", "--print-data-log"], offsets);
@@ -115,7 +115,7 @@ fn kafka_reads_segments_indexes_and_snapshots() {
         fixture.log.append_as_leader(sequenced(77, 0, sequence, 2), epoch, 0).expect("append");
         batches += 3;
     }
-    // While the log is open, its active index lags behind, which the tool must accept.
+    // While the log is open, its active index lags behind, which DumpLogSegments must accept.
     check(&fixture.directory, batches, Offsets::Consecutive);
     fixture.log.close().expect("close");
     check(&fixture.directory, batches, Offsets::Consecutive);

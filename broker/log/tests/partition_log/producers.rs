@@ -93,7 +93,8 @@ fn an_unknown_producer_does_not_start_above_its_rejected_batch() {
         send(4),
         Err(AppendError::OutOfOrderSequence(ProducerError::OutOfOrderSequence { expected: 3, .. }))
     ));
-    // The producer may start below the limit of 3, and may pass it once the log knows the producer.
+    // The producer's first sequence must be at most 3. Once sequence 2 is appended, that limit no
+    // longer applies.
     for sequence in 2..5 {
         send(sequence).expect("append");
     }

@@ -37,7 +37,8 @@ fn segments_expire_by_their_largest_timestamp() {
     assert_eq!((files(&fixture, ".log"), files(&fixture, ".log.deleted")), (6, 4));
     removed.unlink().expect("unlink");
     assert_eq!(files(&fixture, ".log.deleted"), 4);
-    // The delay does not depend on the wall clock, or on the next retention check.
+    // Advancing only the monotonic clock by `file.delete.delay.ms` must expire the deleted files,
+    // without another retention check.
     crate::support::MONOTONIC_MS.set(fixture.config.file_delete_delay_ms);
     fixture.log.take_expired_files().unlink().expect("unlink");
     assert_eq!(files(&fixture, ".deleted"), files(&fixture, "janus-contiguous-from-0.deleted"));

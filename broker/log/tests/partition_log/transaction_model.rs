@@ -30,7 +30,7 @@ enum Step {
     PowerLoss,
     /// An operator deletes the indexes.
     LoseIndexes,
-    /// All snapshots are lost except this many of the oldest.
+    /// Deletes all producer snapshots except this many of the oldest.
     LoseSnapshots(usize),
 }
 
@@ -52,7 +52,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 struct Model {
     fixture: Fixture,
-    /// The `Write` or `End` at each offset.
+    /// The test step (`Write` or `End`) that appended each record, indexed by offset.
     history: Vec<Step>,
     high_watermark: i64,
 }

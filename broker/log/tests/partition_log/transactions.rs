@@ -224,7 +224,8 @@ fn markers_and_tombstones_stay_until_no_replica_needs_them() {
         (0..3).for_each(|_| clean(log, 13, removal_bound));
         read_all(log).iter().map(|it| it.offset).collect()
     };
-    // Merge the segments, because the last batch of each one is always kept.
+    // Raise the segment size so that the cleaner merges the segments. Otherwise it would keep the
+    // last batch of each small segment.
     log.update_config(compacted(2000));
     assert_eq!(after_cleaning(log, 0), [1, 2, 3, 5, 6, 7, 9, 10, 11, 12]);
     assert_eq!(after_cleaning(log, 11), [1, 2, 3, 5, 6, 7, 9, 11, 12]);
