@@ -10,8 +10,8 @@
 //!        verifying read ───┴──> verdict <── analytics, recommendations, fraud (one group each)
 //! ```
 //!
-//! Read `event`, `shoppers`, then the processors `analytics`, `recommendations` and `fraud` (functions
-//! of events, no IO), then `run`, which puts it all together on any Kafka cluster.
+//! Read `event`, `shoppers`, then the processors `analytics`, `recommendations` and `fraud`
+//! (functions of events, no IO), then `run`, which puts it all together on any Kafka cluster.
 //!
 //! This crate neither starts clusters nor implements faults. The caller supplies the fault actions.
 
