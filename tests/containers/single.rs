@@ -59,7 +59,8 @@ fn the_image_has_the_licenses_of_janus_and_its_crates() {
 #[test]
 fn a_jaas_entry_continues_over_backslashes() {
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
-    // YAML folds a plain scalar into one line, and keeps the lines of a block scalar.
+    // Test a backslash before a space and before a newline: YAML's plain scalars produce the first,
+    // and block scalars the second.
     let entry = format!("{module} \\ user_a=\"first\" \\\n  user_b=\"second\";\n");
     let variable = "KAFKA_LISTENER_NAME_OUTSIDE_PLAIN_SASL_JAAS_CONFIG";
     let run = podman(
@@ -98,7 +99,8 @@ fn kafka_storage_format_sets_the_cluster_id_and_rejects_an_unread_file() {
     assert!(error.contains("does not read /tmp/other"), "{error}");
 }
 
-/// Appends to `configure` and calls `run`, as the SCRAM test of Java's Testcontainers module does.
+/// A container start script that adds a SCRAM user the way Java's Testcontainers module does: it
+/// appends to the image's `configure` script and then executes `run`.
 fn start_script(user: &str) -> String {
     format!(
         "echo 'kafka-storage format --ignore-formatted -t AQEBAQEBAQEBAQEBAQEBAQ \

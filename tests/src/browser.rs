@@ -48,7 +48,7 @@ impl Browser {
         let address = format!("127.0.0.1:{port}");
         let mut flags = FLAGS.map(str::to_owned).to_vec();
         if rustix::process::geteuid().is_root() {
-            // Chromium has no sandbox for root.
+            // Disable the sandbox, which Chromium does not support for root.
             flags.push("--no-sandbox".into());
         }
         let options = json!({ "goog:chromeOptions": { "binary": BROWSER, "args": flags } });
@@ -159,7 +159,7 @@ pub fn http(
     )
     .unwrap();
     let mut answer = Vec::new();
-    // The server may keep the connection open despite `Connection: close`.
+    // Read only up to `Content-Length`: the server may ignore `Connection: close`.
     let body_at = loop {
         let mut piece = [0; 16 << 10];
         let read = stream.read(&mut piece).unwrap();

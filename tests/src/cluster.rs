@@ -16,8 +16,8 @@ use crate::{Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, python
 /// Tests start all members of a group at once, so the initial rebalance needs no delay.
 const QUICK: [&str; 1] = ["group.initial.rebalance.delay.ms=0"];
 
-/// Long enough that a slow machine causes no fencing or election. A killed server is detected
-/// without these timeouts.
+/// Timeout settings so long that a slow machine causes no fencing or election. A killed server is
+/// detected without these timeouts.
 const LONG_TIMEOUTS: [&str; 3] = [
     "broker.session.timeout.ms=18000",
     "zookeeper.session.timeout.ms=18000",
@@ -31,7 +31,7 @@ pub const SHORT_TIMEOUTS: &str = "short timeouts";
 /// A setting for tests that inject ZooKeeper faults: three servers instead of one.
 pub const FULL_ENSEMBLE: &str = "--zookeepers 3";
 
-/// The metadata mode.
+/// Where the cluster stores its metadata: in a raft quorum or in ZooKeeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// A raft quorum of the controllers.
@@ -317,7 +317,7 @@ impl Cluster {
     /// The leader of a partition, once there is one.
     pub fn leader(&self, topic: &str, partition: usize) -> i64 {
         eventually("a leader", || {
-            // A new topic may not have propagated to the responding broker yet.
+            // Retry on failure: a new topic may not have reached the responding broker yet.
             let described = self.janus(&format!("topics describe {topic} -o json")).run();
             let described: Value = serde_json::from_str(&described.stdout).ok()?;
             described[0]["partitions"][partition]["leader"].as_i64()

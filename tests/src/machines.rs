@@ -194,7 +194,7 @@ impl Machines {
         self.folder.join("deployment")
     }
 
-    /// Creates a machine, copies its files, and starts it as the guide says.
+    /// Creates a machine, copies its files, and starts it as in `docs/operations/deployment.md`.
     pub fn add(&self, number: usize) {
         self.build(number);
         self.install(number);
@@ -485,7 +485,7 @@ impl Machines {
         eventually(what, || self.status().filter(|status| wanted(status)))
     }
 
-    /// Waits until all brokers of the first machines run and every replica is in sync.
+    /// Waits until the initial three brokers are running and every replica is in sync.
     pub fn wait_until_in_sync(&self) -> Value {
         self.wait_for_status("all replicas are in sync", |status| {
             let brokers = status["brokers"].as_array().unwrap();

@@ -34,7 +34,7 @@ pub fn read(page: &str) -> String {
 
 /// A fenced code block.
 struct Block {
-    /// The nearest heading above it.
+    /// The nearest Markdown heading above the code block.
     heading: String,
     /// The text after the opening fence, such as the language.
     info: String,
@@ -80,14 +80,14 @@ pub fn code_blocks(page: &str, language: &str) -> Vec<String> {
 /// A block that is fenced as `sh eventually` is safe to repeat, and runs until all of that holds.
 #[derive(Debug)]
 pub struct Example {
-    /// The nearest heading above it.
+    /// The nearest Markdown heading above the example.
     pub heading: String,
     /// The shell commands.
     pub commands: String,
-    /// Fenced with `machine`: in a deployed cluster, it runs as root on a server's machine.
+    /// Whether the code fence is tagged `machine`: it runs as root on a deployed server's machine.
     pub is_for_machine: bool,
-    /// Fenced with `local`: it is for a cluster of `janus up`. A block without either word is for
-    /// both.
+    /// Whether the code fence is tagged `local`, meaning only for a `janus up` cluster. A block
+    /// with neither `local` nor `machine` applies to local and deployed clusters.
     pub is_for_local: bool,
     /// The output that the page shows.
     pub shown: String,

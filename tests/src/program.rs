@@ -305,6 +305,6 @@ pub fn sized(quick: usize, soak: usize) -> usize {
 
 /// Prints a message even if the test passes, bypassing the test runner's capture of `print!`.
 pub fn report(text: impl AsRef<str>) {
-    // A closed stderr leaves nowhere to report the failure.
+    // Ignore write errors: if stderr is closed, there is nowhere to report them.
     let _ = writeln!(std::io::stderr(), "{}", text.as_ref());
 }

@@ -51,7 +51,7 @@ type JsonPath = (String, Vec<String>);
 /// The path component that matches all elements of an array.
 const ELEMENTS: &str = "[]";
 
-/// The types found at each path of a tree.
+/// The JSON types found at each znode path and field of a ZooKeeper tree.
 type Shape = BTreeMap<JsonPath, BTreeSet<String>>;
 
 impl Ensemble {
@@ -187,8 +187,8 @@ pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTree
     found
 }
 
-/// Whether `shape` has this path's parent, so that the path's absence is reported. False for array
-/// elements.
+/// Whether to report this path as missing from `shape`: only if its parent exists there, and it is
+/// not an array element.
 fn is_expected((path, names): &JsonPath, shape: &Shape) -> bool {
     match (names.split_last(), path.rsplit_once('/')) {
         (Some((name, above)), _) => {
@@ -222,7 +222,7 @@ pub struct Known {
     pattern: String,
     member: String,
     what: String,
-    /// The line itself.
+    /// This entry's original line in the list of known differences.
     pub line: String,
 }
 

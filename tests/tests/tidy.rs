@@ -293,7 +293,8 @@ fn records_are_removed_only_with_a_reason() {
         "atomic_file",
     ];
     let found = sources("broker/").filter_map(|(path, text)| {
-        // The control plane has files of its own, and no access to logs.
+        // `broker/src/control/` is exempt because it writes only its own files, never partition
+        // logs.
         let exempt = ["broker/log/src/disk.rs", "broker/src/control/", "/tests", "/examples/"];
         if exempt.iter().any(|it| path.contains(it)) {
             return None;

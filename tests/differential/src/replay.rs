@@ -1,4 +1,4 @@
-//! Replays recorded episodes, and reports how the responses differ.
+//! Replays the requests recorded from Kafka against Janus, and reports how the responses differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -73,8 +73,8 @@ impl Report {
     }
 }
 
-/// Whether only one of the clusters accepted a write, so that the rest of the episode would show
-/// the consequences of this difference.
+/// Whether only one of Kafka and Janus accepted a write. Their states then differ, so the seed's
+/// later responses cannot be compared.
 fn diverges(api: &str, difference: &str) -> bool {
     let reads = ["Describe", "List", "Fetch", "Find", "Metadata", "OffsetForLeaderEpoch"];
     !reads.iter().any(|it| api.contains(it))

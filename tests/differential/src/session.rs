@@ -56,7 +56,7 @@ impl Step {
     }
 }
 
-/// The steps of one seed, each with its normalized result.
+/// One test case: the steps generated from one seed, each with its normalized result.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Episode {
     pub(crate) seed: u64,
@@ -107,7 +107,7 @@ impl Session {
         Ok(session)
     }
 
-    /// Deletes the topics of the previous episode.
+    /// Resets the session for a new seed, and deletes the topics that earlier seeds created.
     pub(crate) fn begin_episode(&mut self, seed: u64) -> Result<()> {
         self.joining = None;
         self.normalizer = Normalizer::new(seed);

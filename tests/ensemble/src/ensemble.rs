@@ -29,7 +29,7 @@ pub struct Ensemble {
     tree: Tree,
     sessions: BTreeMap<i64, Session>,
     connections: BTreeMap<ConnectionId, i64>,
-    /// The one-shot watches on znode data, as (path, connection). Those on children follow.
+    /// The one-shot watches on znode data, as (path, connection).
     data_watches: BTreeSet<(String, ConnectionId)>,
     child_watches: BTreeSet<(String, ConnectionId)>,
     ticked_ms: i64,
@@ -189,8 +189,8 @@ impl Ensemble {
         outputs.push((connection, Output::Send(connected.encode())));
     }
 
-    /// Renews a session from the last half tick. That is when a real server reports its sessions to
-    /// the leader, and later activity may be lost with the server.
+    /// Renews a session, with the time rounded down to a half tick. Real servers report sessions to
+    /// their leader only that often, so later activity may be lost in a crash.
     fn heard(&mut self, session: i64, now_ms: i64) {
         if let Some(session) = self.sessions.get_mut(&session) {
             let told_ms = now_ms - now_ms % (self.tick_ms / 2).max(1);

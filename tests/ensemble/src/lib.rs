@@ -1,18 +1,15 @@
-//! A ZooKeeper ensemble in memory, for tests: it speaks the real one's protocol to the real client
-//! library.
+//! An in-memory fake of a ZooKeeper ensemble, which serves the real wire protocol in tests.
 //!
 //! ```text
 //!   sockets <--> server <--> ensemble (sessions, watches) <--> tree (znodes, transactions)
-//!                               protocol, jute
+//!                               protocol, jute (wire encoding)
 //! ```
 //!
-//! Everything but `server` is pure. Several servers may share one ensemble, so that a client can
-//! lose one of them. The test `comparison` plays random scripts to this one and to the real one,
-//! and wants equal answers.
+//! Only `server` does I/O. Several servers may share one ensemble, so that clients can fail over.
+//! The `comparison` test checks that random requests get the same responses from real ZooKeeper.
 //!
-//! What this does not do: requests that Janus does not send (it panics and names them), access
-//! lists other than "anyone may do everything", and answers that are older than the last commit,
-//! which followers may give.
+//! Not supported: request types that Janus does not send (they panic), ACLs other than
+//! `world:anyone`, and the stale reads that real followers may serve.
 
 mod ensemble;
 mod jute;

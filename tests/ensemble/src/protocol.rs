@@ -7,7 +7,7 @@ pub use crate::jute::{Malformed, Reader, Result, Write};
 /// The maximum packet size (`jute.maxbuffer`). A server closes a connection that exceeds it.
 pub const PACKET_BYTES_MAX: usize = 0xf_ffff;
 
-/// The reserved xid of watch events. Those of pings and SetWatches follow.
+/// The reserved xid (correlation id) of watch events.
 const EVENT: i32 = -1;
 const PING: i32 = -2;
 const SET_WATCHES: i32 = -8;

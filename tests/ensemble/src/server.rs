@@ -44,7 +44,7 @@ impl Server {
         Self { bytes_per_ms, ..self }
     }
 
-    /// See [`Ensemble::backup`].
+    /// Copies the ensemble's znodes and sessions. See [`Ensemble::backup`].
     pub fn backup(&self) -> Ensemble {
         self.shared().ensemble.backup()
     }
@@ -54,7 +54,7 @@ impl Server {
         self.shared().ensemble = backup;
     }
 
-    /// See [`Ensemble::delete_all`].
+    /// Deletes a znode and its descendants. See [`Ensemble::delete_all`].
     pub fn delete_all(&self, path: &str) {
         self.shared().with(|ensemble| ensemble.delete_all(path));
     }

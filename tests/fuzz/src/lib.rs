@@ -83,7 +83,8 @@ impl Target {
 mod tests {
     use super::*;
 
-    /// A seed that is rejected would leave the fuzzer at the first check.
+    /// Each seed input must parse, or the fuzzer's mutations would not get past the first
+    /// validation.
     #[test]
     fn every_seed_is_accepted() {
         for target in &TARGETS {

@@ -11,13 +11,13 @@ use crate::history::Family;
 /// The prefix of the output line that lists a history's coverage.
 const LINE: &str = "  reached:";
 
-/// The faults and operations that a long run must reach.
+/// The names of the faults and operations that must occur under `--require-coverage`.
 const FAULTS: &str = "backup broken-disk clock corrupt corrupt-log cut damage delay-connections delays \
     disk-size downgrade elect-unclean exchange exposed failed-directory freeze full-disk isolate kill \
     losses missing-directory power-cut power-cut-during recover relocate replace slow-disk \
     swap-addresses terminate unreadable upgrade wrong-chroot";
 
-/// The faults and recovery paths that one history has covered.
+/// The faults and recovery code paths that one simulation run has exercised.
 #[derive(Default)]
 pub struct Reached(BTreeSet<String>);
 
@@ -51,7 +51,7 @@ fn pair(one: &str, other: &str) -> String {
     format!("{}+{}", one.min(other), one.max(other))
 }
 
-/// The output of a history without its coverage line.
+/// Returns a simulation run's output without the line that lists its coverage.
 pub fn without_reached(output: &str) -> String {
     output.split_inclusive('\n').filter(|line| !line.starts_with(LINE)).collect()
 }

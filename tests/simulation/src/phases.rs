@@ -71,7 +71,7 @@ impl Plant {
         run.until(|_| probe.acknowledged.borrow().len() > 100);
         let (active, layout) = (run.last_elected(), run.cluster.layout.clone());
         let standbys: Vec<NodeId> = layout.controller_nodes().filter(|it| *it != active).collect();
-        // The servers that a controller needs for a commit.
+        // The nodes that `controller` needs for a metadata commit: ZooKeeper servers or raft peers.
         let store = |controller: NodeId| -> Vec<NodeId> {
             match mode {
                 Mode::Zookeeper => layout.server_nodes().collect(),
@@ -103,7 +103,7 @@ impl Plant {
                 run.until(|events| {
                     events.iter().any(|it| matches!(it.event, Event::LogsRecovered { .. }))
                 });
-                // The follower is up, but the new leader does not answer its fetches.
+                // Freeze the new leader, so that the restarted follower's fetches are delayed.
                 run.freeze(&[FOLLOWERS[0]], delay);
             }
             _ => probe.backoff.set(Duration::from_nanos(delay)),

@@ -27,7 +27,8 @@ const START_MAX: Time = 30 * SECOND;
 /// Every ISR must be full within this time after the last fault: the session timeout plus one
 /// second.
 const RECOVERY_MAX: Time = 4 * SECOND;
-/// On a throttled ensemble, a controller that starts needs this long to check and load the tree.
+/// The time that a starting controller needs to check and load the metadata from a ZooKeeper
+/// ensemble with limited bandwidth.
 const SLOW_ENSEMBLE_LOAD: Time = 4 * SECOND;
 /// A leader or active controller that is partitioned from the brokers must be replaced within this
 /// time.
@@ -352,8 +353,8 @@ impl Play {
             };
             waiting.filter_map(named).collect()
         });
-        // A leader elected during the fault may take longer: only its periodic lag check detects
-        // the follower.
+        // Allow extra time for a leader elected during the fault: only its periodic lag check
+        // detects the isolated follower.
         let long = |topic, partition| {
             let leading = metadata.leading(topic, partition);
             leading.is_some_and(|(_, since)| {

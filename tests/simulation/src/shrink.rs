@@ -6,7 +6,8 @@ use crate::campaign::{Campaign, read_history, write};
 use crate::history::History;
 use crate::worker::Worker;
 
-/// Rewrites the file after every removal, so that an interrupted run keeps its progress.
+/// Minimizes the failing scenario in `file`. Saves it after every removal, so that an interrupted
+/// run keeps its progress.
 pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     let mut worker = Worker::start(campaign.limits)?;
     let mut failure_of = |history: &History| -> Result<Option<String>, String> {

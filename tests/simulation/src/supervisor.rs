@@ -1,4 +1,4 @@
-//! Runs one history in a child process, and stops it when it exceeds a limit.
+//! Runs one simulation in a child process, and stops it if it exceeds a time or resource limit.
 
 use std::io::{self, PipeReader, Read};
 use std::os::fd::AsRawFd;
@@ -30,7 +30,7 @@ pub struct Limits {
 /// The kinds of failure that [`Stop`] prints.
 pub const STOP_KINDS: [&str; 6] = ["timeout", "memory", "file-size", "output", "killed", "crash"];
 
-/// Why a history ended without a result. The first word is the kind of the failure.
+/// Why a simulation run ended without a result. Its message starts with the kind of failure.
 #[derive(Debug, thiserror::Error)]
 enum Stop {
     #[error("timeout: stopped after {0} s; see --time-limit")]

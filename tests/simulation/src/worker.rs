@@ -15,7 +15,7 @@ use crate::phases::Plant;
 use crate::supervisor::{self, Limits};
 use crate::{history, logs, play, scratch, story, system_calls};
 
-/// A request to run one history.
+/// A request to a worker process to run one simulation scenario.
 #[derive(Serialize, Deserialize)]
 pub struct Job {
     /// The seed or file name that labels this run in the output.
@@ -45,7 +45,8 @@ impl Worker {
             .arg(format!("--memory-limit={}", limits.memory_limit))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // Ctrl-C must not reach the worker, which cleans up when its input closes.
+            // Use a separate process group, so that Ctrl-C does not kill the worker before it
+            // cleans up.
             .process_group(0)
             .spawn()
             .map_err(|error| format!("cannot start a worker: {error}"))?;
@@ -53,7 +54,7 @@ impl Worker {
         Ok(Self { process, output })
     }
 
-    /// Returns whether the history passed, and what it printed.
+    /// Runs `job` in the worker process. Returns whether the simulation passed, and its output.
     pub fn run(&mut self, job: &Job) -> Result<(bool, String), String> {
         self.exchange(job).map_err(|error| format!("{}: the worker exited: {error}", job.name))
     }
@@ -69,7 +70,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // The worker exits when its input closes.
+        // Close the worker's stdin, which makes it exit.
         drop(self.process.stdin.take());
         self.process.wait().ok();
     }
@@ -89,7 +90,7 @@ pub fn work(limits: Limits) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs the only history of this process, and returns whether it passed.
+/// Runs the job's scenario in this process, and returns whether it passed. Call it only once.
 fn run_here(Job { name, history, mode, mutant, plant }: &Job) -> bool {
     if let Some(mutant) = mutant {
         // SAFETY: no other thread has started yet.

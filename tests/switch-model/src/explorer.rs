@@ -227,7 +227,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// `expected` is a prefix of the expected violation, or empty if all invariants must hold.
+    /// Checks one model and prints the result. `expected` is a prefix of the expected violation, or
+    /// empty if all invariants must hold.
     pub(crate) fn one<M: Model>(&mut self, kind: &str, name: &str, expected: &str, model: &M) {
         let name = format!("{kind}: {name}");
         if !name.contains(&self.only) {

@@ -78,9 +78,9 @@ struct Rules {
     fresh_sessions: bool,
     /// The source controller waits until every broker's znode exists.
     waits_for_znodes: bool,
-    /// Brokers track the ZooKeeper lease before it is required.
+    /// Brokers track their ZooKeeper session's expiry even before their lease depends on it.
     counts_early: bool,
-    /// A lease that is invalid when it becomes required counts as expired.
+    /// A broker's lease expires if it starts to depend on a ZooKeeper session that is not live.
     new_need_lapses: bool,
 }
 
@@ -226,8 +226,8 @@ impl Model for Leases {
             };
             let active = it.follows_t == (world.stage == Stage::Taken);
 
-            // A heartbeat response identifies the responder's latest metadata change. A deposed
-            // source controller does not know of the target's changes.
+            // Renew the lease with a heartbeat. An expired lease stays expired if the response
+            // shows that the broker's metadata is stale, which a deposed controller cannot know.
             if self.is_answered(world, it) {
                 let next = with(&|it| {
                     it.beats = FULL;
@@ -250,8 +250,8 @@ impl Model for Leases {
                 go(Kind::Program, "{b} finds T", b, next);
             }
 
-            // The broker's ZooKeeper session, needed from step 3 of a switch to ZooKeeper, and
-            // throughout a switch to raft.
+            // Create or renew the broker's ZooKeeper session. It is needed in the later part of a
+            // switch to ZooKeeper, and throughout a switch to raft.
             if !it.cut_off && (!it.znode || it.ensemble < FULL) {
                 let next = with(&|it| (it.znode, it.ensemble) = (true, FULL));
                 go(Kind::Program, "the ensemble answers {b}", b, next);

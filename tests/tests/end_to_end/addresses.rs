@@ -75,7 +75,7 @@ fn a_copied_id_or_address_is_reported_on_both_sides() {
     );
 }
 
-/// Three machines without DNS, at the addresses after `192.0.2.BASE`.
+/// Three test machines without DNS, with consecutive IP addresses after `192.0.2.{base}`.
 struct Site<'a> {
     machines: &'a Machines,
     base: usize,
@@ -207,8 +207,8 @@ fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
         write_and_read(&site, "in ZooKeeper mode\n");
         site.stop();
 
-        // No config file has a controller's own address now, and the first server that `zk.test`
-        // resolves to hangs.
+        // Restart with no controller's own address in its config file, while the first ZooKeeper
+        // server that `zk.test` resolves to hangs.
         machines.pause_unit(1, "zookeeper");
         site.start("zookeeper.connect=zk.test/janus");
         let status = site.wait_for("zookeeper", "degraded");
@@ -219,7 +219,8 @@ fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
         site.wait_for("raft", "healthy");
         site.stop();
 
-        // The voters of this quorum came from the switch, not from a file.
+        // Change the addresses again, now that the voters were set by a mode switch and not a
+        // config file.
         write_and_read(&start_at(20), "moved again\n");
     });
 }

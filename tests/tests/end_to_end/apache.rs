@@ -179,10 +179,11 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
             eventually("Kafka leads every partition, and all replicas are in sync", || {
                 let status = ask("status");
                 let healthy = status["offline"] == 0 && status["under_replicated"] == 0;
-                // Brokers list no topics until the controller has sent them metadata.
+                // Check the partition count too: a broker without metadata lists no topics, and
+                // looks healthy.
                 (healthy && status["partitions"] == 6 + 3 + 50).then_some(status)
             });
-        // A Janus controller that is started by mistake must not wait for Kafka's to fail.
+        // A Janus controller started on Kafka's ensemble must exit instead of becoming a standby.
         cluster.expect_error("Apache Kafka is running");
         let properties = cluster.data().join("controller-101/server.properties");
         let error =

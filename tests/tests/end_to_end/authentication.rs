@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tests::{Mode, python, report, sized};
 
-/// Runs a scenario in the first `modes` modes.
+/// Runs a Python security scenario in one metadata mode, or in both if `modes` is 2.
 fn run(scenario: &str, modes: usize) {
     let wanted =
         |mode: &Mode| std::env::var("JANUS_TEST_MODE").ok().is_none_or(|it| it == mode.to_string());

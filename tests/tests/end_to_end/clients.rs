@@ -126,7 +126,7 @@ pub(crate) fn every_client_reads_what_every_client_compressed(cluster: &Cluster)
         assert_eq!(read.success(), expected, "read by {reader}");
     }
 
-    // The log stores the batches as the producers sent them.
+    // Check that the log keeps each producer's compression codec.
     let broker = cluster.leader("packed", 0);
     let segment = cluster.log_dir(broker).join("packed-0/00000000000000000000.log");
     let dumped = tests::kafka_tool("kafka-dump-log", "--files").argument(segment).success();

@@ -37,7 +37,7 @@ fn status_says_how_the_cluster_is() {
                 ("under_replicated", |count| count == 0),
                 ("offline", |count| count == 0),
                 ("health", |health| health == "healthy"),
-                // The test machine's disk may be nearly full, which is only a notice.
+                // Allow disk space notices, because the test machine's disk may be nearly full.
                 ("problems", |problems| {
                     let mut problems = problems.as_array().unwrap().iter();
                     problems.all(|it| it.as_str().unwrap().starts_with("a disk of broker"))

@@ -63,7 +63,7 @@ pub(crate) fn check_parsers(browser: &Browser) {
     assert_accepts(browser, "parseTime", &["2026-12-25 9:00 pm"], NINE + 12 * HOUR);
     let is_today = "import('/input.js').then(input => [new Date().setHours(9, 0, 0, 0), \
                     input.parseTime('09:00'), new Date().setHours(9, 0, 0, 0)])";
-    // The day may end between two readings of the clock.
+    // Accept today's date from before or after the parse, in case midnight passes in between.
     let today = browser.evaluate(is_today);
     assert!(today[1] == today[0] || today[1] == today[2], "{today}");
     let ambiguous = ["03/04/2026", "25.12.26", "20261225", "1798185600", "2026-10-25 02:30"];

@@ -64,7 +64,7 @@ fn a_day_with_it() {
         assert_eq!(cluster.json("groups describe billing")["lag"], 3);
 
         cluster.kill("broker 2");
-        // The broker is reported as down before its partitions have new leaders.
+        // Poll, because the broker is reported as down before its partitions have new leaders.
         eventually("the cluster is only degraded", || {
             let status = problem(cluster, "broker 2 is down; `janus start broker 2`");
             (status["health"] == "degraded" && status["offline"] == 0).then_some(())

@@ -195,7 +195,8 @@ fn damage_at(cluster: &Cluster, broker: i64, partition: &str, mut position: u64)
     panic!("the log of {partition} is too short");
 }
 
-/// Small segments, so that most records are in rolled segments and are soon read from disk.
+/// Settings for small segments, so that most records are in rolled segments and soon read from
+/// disk.
 const SMALL_AND_COLD: [&str; 2] =
     ["log.segment.bytes=1048576", "replica.high.watermark.checkpoint.interval.ms=100"];
 
@@ -208,7 +209,7 @@ fn a_damaged_batch_is_never_served_and_comes_back_from_another_replica() {
         produce(cluster, &written);
         let leader = cluster.leader("orders", 0);
         let segment = damage(cluster, leader, "orders-0");
-        // The cached copy is still intact, so retry until the broker reads the file.
+        // Retry until the broker reads the corrupt file instead of its intact in-memory cache.
         let log = eventually("the batch is repaired", || {
             let read = cluster.kcat("-C -t orders -o beginning -e -q").success();
             assert!(read == written, "something wrong was served");
@@ -233,7 +234,7 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
     ];
     with_any_cluster(&[&SMALL_AND_COLD[..], &scrubbing].concat(), |cluster| {
         cluster.expect_error("corrupt data in");
-        // Another replica's copy of a range may have its own corrupt batch, until that is repaired.
+        // Allow failed repairs: the source replica may have an unrepaired batch in the same range.
         cluster.expect_error("cannot repair");
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, &lines("orders", 50_000));
@@ -270,7 +271,8 @@ fn a_damaged_batch_of_an_only_replica_is_an_error_and_all_others_are_served() {
         });
         assert!(said.contains("Broker: Invalid message"), "{said}");
         assert!(!read.is_empty() && written.starts_with(&read), "something wrong was served");
-        // Only newer versions of librdkafka print the offset of the error.
+        // Check that the next offset fails by reading it: older librdkafka versions do not print
+        // the failing offset.
         let next = cluster.kcat(&format!("-C -t orders -o {} -e -q", read.lines().count())).run();
         assert!(next.stdout.is_empty() && next.stderr.contains("Invalid message"), "{next}");
         // Records after the corrupt batch are still served, and producers are unaffected.
@@ -458,7 +460,8 @@ fn a_server_whose_files_are_replaced_while_it_runs_stops() {
         Mode::Raft,
         &["replica.high.watermark.checkpoint.interval.ms=500"],
         |cluster| {
-            // A write can also fail first, between the two renames.
+            // Allow this error too: the server may write while its directory is briefly renamed
+            // away.
             cluster.expect_error("No such file or directory");
             cluster.expect_error("deleted or replaced");
             cluster.create_topic("orders", 1, &[]);

@@ -199,7 +199,7 @@ fn a_directory_of_a_running_kafka_or_with_old_formats_is_rejected_untouched() {
             assert_eq!(listing(), before);
             error
         };
-        // The lock that Java's FileChannel.tryLock takes.
+        // Lock the log directory as a running Kafka broker does with `FileChannel.tryLock`.
         let lock = File::options().write(true).open(directory.join(".lock")).unwrap();
         fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive).unwrap();
         let error = rejection();
@@ -230,7 +230,8 @@ fn a_broker_logs_the_ready_lines_only_once_it_is_unfenced() {
         let mut broker = cluster.broker_process(3).start();
         broker.wait_for("ready line", |it| it.contains("Transitioning from RECOVERY to RUNNING"));
         assert!(broker.said().contains("recovered: "), "{}", broker.said());
-        // No retry: the first response must be complete.
+        // Do not retry: once the broker logs that it is running, its Metadata response must be
+        // complete.
         let mut client = TcpStream::connect(address).unwrap();
         let metadata = ask(&mut client, &MetadataRequest { topics: None, ..Default::default() }, 9);
         assert!(metadata.brokers.iter().any(|it| it.node_id == 3), "{metadata:?}");

@@ -83,8 +83,8 @@ fn count_through_faults(cluster: &Cluster, java: &JavaClient, kills: usize) {
     let mut output = inject_faults(cluster, &mut producers, kills);
     output.extend(producers.into_iter().flat_map(Producers::kill));
 
-    // Only timeouts end the last transactions. A hanging one would hide these records, or block the
-    // offsets.
+    // Append an end record to each partition. The killed producers' transactions must time out: a
+    // hanging one would hide these records or block offset fetches.
     for partition in 0..PARTITIONS {
         cluster
             .kcat(&format!("-P -t counters -p {partition} -X enable.idempotence=true"))

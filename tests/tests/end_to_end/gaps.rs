@@ -1,8 +1,8 @@
-//! Measures the distribution of write gaps over many faults of each kind.
+//! Measures how long writes stall (the *write gap*) over many faults of each kind.
 //!
-//! `make gaps` takes 20 faults of each kind; without `JANUS_FAULTS` there are only a few. The
-//! figures are printed, not asserted: they depend on the machine. What is asserted is that nothing
-//! was lost.
+//! `make gaps` injects 20 faults of each kind; without `JANUS_FAULTS` there are only a few. The
+//! timings depend on the machine, so they are only printed. The test asserts that no record is
+//! lost.
 
 use std::time::{Duration, Instant};
 
@@ -79,7 +79,8 @@ fn pause_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
     cluster.wait_for_status("the leader is replaced", |status| {
         status["brokers"][leader as usize - 1]["leaders"] == 0 && status["offline"] == 0
     });
-    // Clients with default settings would wait a minute for the paused broker.
+    // Wait only for the load with short timeouts: default clients would block on the paused broker
+    // for a minute.
     wait_until_it_flows(&loads.prompt);
     loads.mark(BROKER_RESUMED);
     cluster.json(&format!("resume broker {leader}"));
@@ -101,7 +102,7 @@ fn kill_the_active_controller(cluster: &Cluster, loads: &mut Loads, number: usiz
     loads.wait_until_they_flow();
 }
 
-/// One line of the table: a fault, and the gaps of all faults of its kind.
+/// Prints the count, minimum, median, p90 and maximum of the write outages for one kind of fault.
 fn print_line(name: &str, mut gaps_ms: Vec<u64>) {
     gaps_ms.sort_unstable();
     if gaps_ms.is_empty() {

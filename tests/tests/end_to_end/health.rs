@@ -19,8 +19,8 @@ fn document(program: Program) -> Value {
     serde_json::from_str(&finished.stdout).unwrap_or_else(|error| panic!("{error}: {finished}"))
 }
 
-/// Waits until all four views have this verdict, with a problem that contains `problem`. Returns
-/// the remote status.
+/// Waits until `janus status` and `janus top`, both local and remote, report `health` and a problem
+/// that contains `problem`. Returns the remote status.
 fn agree(cluster: &Cluster, health: &str, problem: &str) -> Value {
     let sign = match health {
         "healthy" => "yes",

@@ -40,9 +40,10 @@ const CLIENT_METRICS: i8 = 16;
 const BROKER_BYTES_MAX: u64 = 704 << 20;
 /// Fetches of one connection that reads none of the responses.
 const UNREAD_FETCHES: usize = 200;
-/// The number of connections that each send half a request. The next constant is how many the
-/// broker must close before the test continues, so that waiting connections have been read too.
+/// The number of connections that each send half a request.
 const HALF_REQUESTS: usize = 200;
+/// How many half-sent requests the broker must disconnect before the test continues, so that it has
+/// also read from connections that had to wait.
 const HALF_REQUESTS_CLOSED: usize = 8;
 /// Time between two records of the well-behaved client.
 const HONEST_INTERVAL: Duration = Duration::from_millis(5);
@@ -107,7 +108,7 @@ fn connect(port: u16) -> TcpStream {
 /// Sends bytes, and returns what is received until the connection closes or fails.
 fn answer_until_closed(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = connect(port);
-    // The other end may have closed before everything is sent.
+    // Ignore write errors: the server may close the connection before everything is sent.
     stream.write_all(bytes).ok();
     stream.shutdown(std::net::Shutdown::Write).ok();
     let mut answer = Vec::new();
@@ -452,7 +453,7 @@ fn half_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
     ));
     assert!(most <= BROKER_BYTES_MAX, "{what}: {} MiB", most >> 20);
     drop(requests);
-    // A complete request of that size still gets a response: MESSAGE_TOO_LARGE.
+    // An oversized request that is sent in full must still get MESSAGE_TOO_LARGE.
     for bytes in [3 << 20, 64 << 20] {
         let large: Bytes = batch(Codec::None, None, &vec![0; bytes]).into();
         eventually("the leader answers a large request", || {
@@ -481,7 +482,7 @@ fn idle_connections_cost_little(cluster: &Cluster) {
     let idle: Vec<TcpStream> = (0..sized(1_000, 10_000))
         .map(|_| {
             let mut stream = connect(port);
-            // Half a frame: the broker has begun to read.
+            // Send half of a length prefix, so that the broker starts reading a request.
             stream.write_all(&[0, 0]).unwrap();
             stream
         })

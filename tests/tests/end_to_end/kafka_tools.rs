@@ -325,7 +325,7 @@ pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
     // Bypass `tool`, which would mistake the log level ERROR in this output for a failure.
     let described = cluster.kafka_tool("kafka-configs", "--broker-logger 1 --describe").success();
     has(&described, &["janus_broker.replica=TRACE", "audit=INFO", "root=INFO"]);
-    // The first change disabled audit logging, so the second was not logged.
+    // Expect one audit line: the first log level change turned audit logging off for the second.
     let audited = cluster.logs().into_iter().map(|it| it.1.matches("changed log levels").count());
     assert_eq!(audited.sum::<usize>(), 1);
 }

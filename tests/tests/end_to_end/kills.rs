@@ -77,7 +77,8 @@ fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
                     status["controller"]["id"].is_i64() && status["controller"]["id"] != active
                 });
                 cluster.json(&format!("resume controller {active}"));
-                // The resumed controller must detect that it is no longer active.
+                // Force a leader election, which the resumed controller must leave to the new
+                // active one.
                 let broker = cluster.kill(&format!("leader orders {number}"));
                 cluster.wait_for_status("every partition is led", |it| it["offline"] == 0);
                 cluster.json(&format!("start broker {broker}"));

@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tests::{Mode, SHORT_TIMEOUTS, eventually, janus, report, with_cluster_in};
 
-/// Relaxes the experiment's limit, because the test machine may stall for longer than a failover.
+/// Raises the experiment's limit on write unavailability to a minute, because the test machine may
+/// stall for longer than a failover.
 fn with_relaxed_limit(experiment: &str) -> String {
     let limit = "write_gap_ms = 1000";
     assert!(experiment.contains(limit), "{experiment}");
@@ -145,7 +146,7 @@ fn an_interrupted_run_gives_somebodys_cluster_back_whole() {
         assert_eq!(status.code(), Some(3), "nothing was judged");
         assert!(brokers().iter().all(|broker| ![None, Some('T')].contains(&state(broker))));
         cluster.wait_until_in_sync();
-        // The broker that was paused may still list the deleted topic for a moment.
+        // Poll, because the broker that was paused may briefly still list the deleted topic.
         eventually("its topic is deleted", || {
             (!cluster.json("topics list").to_string().contains("lab-")).then_some(())
         });

@@ -1,5 +1,5 @@
-//! The lab reports only what it observed: wrong cluster descriptions never pass, real loss fails,
-//! and its reports describe and reproduce the run.
+//! Tests that `janus lab` reports only what it observed: a run with ineffective fault commands
+//! never passes, data loss fails, and the report describes and reproduces the run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tests::{Mode, Program, SHORT_TIMEOUTS, binaries, janus, with_cluster_in};
 const LIMIT: Duration = Duration::from_secs(400);
 const LOAD: &str = "[load]\npartitions = 3\nrate = 20\nmembers = 0\n";
 
-/// A directory for experiment files, cluster descriptions and results.
+/// A temporary directory for the input files and results of `janus lab`.
 struct Lab(TempDir);
 
 /// A finished `janus lab run`.
@@ -61,7 +61,8 @@ impl Lab {
         self.write("my test.toml", &text)
     }
 
-    /// Describes the local cluster in `data` with commands that work, except for the `wrong` ones.
+    /// Writes the file that tells `janus lab` how to kill, start and pause the brokers of the
+    /// cluster in `data`. Entries in `wrong` replace the working commands.
     fn description(
         &self,
         file: &str,
@@ -85,7 +86,8 @@ impl Lab {
         self.write(file, &(head + &lines.collect::<String>()))
     }
 
-    /// Like [`Self::description`], for a cluster that the lab starts and removes.
+    /// Writes a `janus lab` cluster file with `up` and `down` commands, so that the lab creates and
+    /// removes the cluster itself.
     fn disposable(&self, port: u16, wrong: &[(&str, &str)]) -> PathBuf {
         let bootstrap = [0, 1, 2].map(|it| format!("127.0.0.1:{}", port + it)).join(",");
         let up = format!(

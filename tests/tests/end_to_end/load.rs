@@ -31,7 +31,7 @@ pub(crate) fn under(
 pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport {
     let runtime = Runtime::new().unwrap();
     let load = runtime.block_on(Load::start(options)).unwrap();
-    // Connection setup must not count towards a fault's write gap.
+    // Wait for the first writes, so that connection setup is not measured as an outage.
     wait_until_it_flows(&load);
     if let Err(failure) = catch_unwind(AssertUnwindSafe(|| test(&load))) {
         // Dropping the runtime would block on consumers that are never stopped.
@@ -48,7 +48,7 @@ pub(crate) fn wait_until_it_flows(load: &Load) {
     eventually("all partitions acknowledge", || load.all_answered().then_some(()));
     let before = load.acknowledged();
     eventually("the load flows", || (load.acknowledged() > before + FLOW_RECORDS).then_some(()));
-    // A backlog from an earlier fault or from startup would count towards the next write gap.
+    // Wait until pending records drain, or their delay would be attributed to the next fault.
     eventually("no backlog is left", || (load.backlog_ms() < BACKLOG_MAX_MS).then_some(()));
 }
 

@@ -178,7 +178,7 @@ fn as_root_a_broker_continues_without_a_failed_directory() {
 
 #[test]
 fn as_root_a_full_directory_costs_only_its_own_replicas() {
-    // No replica leaves the ISR for its lag while the test runs.
+    // Use a long lag limit, so that no replica leaves the ISR for lagging during the test.
     with_cluster(&["replica.lag.time.max.ms=600000"], |cluster| {
         cluster.expect_error("No space left on device");
         cluster.json("stop broker 3");

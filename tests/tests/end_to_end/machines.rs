@@ -15,7 +15,7 @@ use tests::{
 
 use crate::load::{assert_nothing_broken, run, wait_until_it_flows};
 
-/// One of the roles that select which machine is partitioned from the network.
+/// Selects the active controller's machine as the one to partition from the network.
 const ACTIVE_CONTROLLER: &str = "the active controller's machine";
 const ANOTHER: &str = "a standby's machine";
 const ENSEMBLE_LEADER: &str = "the ensemble leader's machine";
@@ -196,7 +196,7 @@ fn assert_systemd_accepts_the_units(machines: &Machines) {
     for unit in machines.units() {
         let file = format!("/etc/systemd/system/{unit}.service");
         let verified = machines.shell(1, &format!("systemd-analyze verify {file}")).run().success();
-        // Unknown keys cause only a warning, not a failure.
+        // Check stderr too: `systemd-analyze` only warns about unknown keys.
         assert!(!verified.stderr.contains(".service:"), "{verified}");
     }
 }
@@ -220,7 +220,8 @@ fn session_ms(machines: &Machines) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(key)).unwrap().parse().unwrap()
 }
 
-/// Runs the first block that a runbook has for a machine. The caller stops and starts the server.
+/// Formats a disk with the first `machine` code block under `heading` in the recovery runbook. The
+/// caller stops and starts the server.
 fn format_as_in_runbook(machines: &Machines, number: usize, heading: &str) {
     let steps = tests::manual::examples("docs/operations/recovery.md");
     let step = steps.iter().find(|it| it.heading == heading && it.is_for_machine).unwrap();

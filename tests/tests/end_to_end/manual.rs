@@ -51,7 +51,7 @@ impl Drop for Home {
 #[test]
 fn the_commands_of_the_readme_work() {
     let home = Home(TempDir::new().unwrap());
-    // A busy test machine can stall for longer than the experiment's time limit.
+    // Remove the experiment's time limits, which a busy test machine could exceed.
     let experiment = read("cli/lab/experiments/leader-kill.toml");
     let (untimed, _) = experiment.split_once("[limits]").unwrap();
     fs::write(home.0.path().join("untimed.toml"), untimed).unwrap();

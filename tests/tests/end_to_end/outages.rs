@@ -106,7 +106,8 @@ fn a_starting_broker_responds_only_once_it_is_unfenced() {
         for broker in 1..=3 {
             cluster.json(&format!("stop broker {broker}"));
         }
-        // The request is queued before the broker gets its first metadata.
+        // Pause the metadata servers, so that the request reaches the broker before it has any
+        // metadata.
         let coordinators = coordinators(cluster);
         coordinators.iter().for_each(|it| drop(cluster.json(&format!("pause {it}"))));
         cluster.json("start --no-wait broker 1");

@@ -50,8 +50,8 @@ fn draw(seed: (&str, usize), limit: u64) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(seed) % limit
 }
 
-/// The record that shows that a transaction committed. Its key is reused to keep the log small, but
-/// only after the next check.
+/// The extra record that each transaction writes, so that readers can tell whether it committed.
+/// Keys are reused to keep the log small, but only after the replicas have been checked.
 fn receipt(transaction: usize) -> Write {
     let key = format!("receipt-{}", transaction % (2 * TRANSACTIONS_PER_LOSS));
     (key, Some(transaction.to_string()))
@@ -127,7 +127,8 @@ impl Workload {
 
         let (mut expected, mut written) = (Table::new(), 0);
         for (transaction, outcome) in self.outcomes.iter_mut().enumerate() {
-            // The first replica that is read settles an unknown outcome, and all others must agree.
+            // If the producer never learned whether it committed, take the outcome from the first
+            // replica read. All other replicas must agree.
             if *outcome.get_or_insert_with(|| records.contains(&receipt(transaction))) {
                 let writes = writes(transaction, partition);
                 written += writes.len();

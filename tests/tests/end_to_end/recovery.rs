@@ -108,7 +108,8 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
             cluster.kill("controller active");
             cluster.create_topic("last", 3, &[]);
         } else {
-            // The ensemble that returned is a valid target for a switch.
+            // Check that the cluster can switch back to the ZooKeeper ensemble that was lost and
+            // returned.
             cluster.json("mode switch --to zookeeper");
             cluster.create_topic("last", 3, &[]);
         }
@@ -166,8 +167,7 @@ fn a_controller_that_is_only_silent_is_not_taken_for_a_lost_store() {
     );
 }
 
-/// In raft mode every controller has a copy of the metadata on its disk. Here only an old one is
-/// left.
+/// Recovers the raft quorum from the only surviving controller, whose metadata lacks a newer topic.
 #[test]
 fn topics_that_the_recovered_copy_does_not_know_are_set_aside() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
@@ -180,7 +180,7 @@ fn topics_that_the_recovered_copy_does_not_know_are_set_aside() {
             cluster.json(&format!("kill {server}"));
         }
         move_disks(cluster, &lost, "data", "lost");
-        // The brokers have newer metadata, but do not respond.
+        // Pause the brokers, so that the recovery cannot use their newer metadata.
         for broker in 1..=3 {
             cluster.json(&format!("pause broker {broker}"));
         }

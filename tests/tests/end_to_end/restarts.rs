@@ -130,7 +130,8 @@ fn a_broker_that_is_stopped_before_it_has_recovered_was_not_stopped_cleanly() {
     with_cluster(&[], |cluster| {
         let mark = cluster.log_dir(3).join(".kafka_cleanshutdown");
         let start_and_stop = || {
-            // Without a controller, the broker does not learn which logs to recover.
+            // Start the broker while no controller is available, so that it cannot begin log
+            // recovery.
             let broker = cluster.broker_process(3);
             let mut broker = broker.words("--override controlled.shutdown.enable=false").start();
             broker.wait_for("port", |line| line.contains("listening on"));

@@ -30,7 +30,7 @@ const RELEASED_LEVEL: i16 = 3;
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=2048";
 const SETTINGS: [&str; 3] = [
     FREQUENT_SNAPSHOTS,
-    // A slow machine must not cause an election that looks like a failed transfer.
+    // Use a long timeout: a spurious election would look like a failed leadership transfer.
     "controller.quorum.election.timeout.ms=3000",
     // Start at a lower feature level, to have one to finalize while the releases are mixed.
     "--feature janus.version=2",
@@ -83,7 +83,7 @@ impl Operator<'_> {
         self.restart(self.new, &CONTROLLERS[..1]);
         self.elect(NEW);
         self.raise_to_released_level();
-        // Each release starts one switch, so the mixed controllers use both stores.
+        // Let a controller of each release start one mode switch, to cover both ZooKeeper and raft.
         for controller in [NEW, OLD] {
             self.exchange_leadership();
             if self.is_raft() {
@@ -139,10 +139,10 @@ impl Operator<'_> {
         assert_eq!(self.cluster.json("features")["finalized"]["janus.version"], LATEST);
     }
 
-    /// Transfers leadership in both directions.
+    /// Transfers controller leadership from the old release to the new one and back.
     ///
-    /// With the third controller stopped, a raft successor needs the vote of the leader, which
-    /// grants it only to a transfer. An election after a timeout would win in a later term.
+    /// The third controller is stopped, so the successor needs the leader's vote, which it gets
+    /// only in a transfer. An election after a timeout would show up as a higher term.
     fn exchange_leadership(&self) {
         self.elect(OLD);
         self.stop(103);
@@ -267,8 +267,8 @@ impl Operator<'_> {
         self.wait_until_healthy();
     }
 
-    /// Changes metadata with the tool of a release, and checks that all controllers have the same
-    /// fingerprint.
+    /// Changes metadata with the `janus` binary in `release`, and verifies that all controllers
+    /// have identical metadata.
     fn administer(&self, release: &Path) {
         for words in [
             "topics create scratch --partitions 20",

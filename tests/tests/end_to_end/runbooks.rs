@@ -18,12 +18,14 @@ const USERS: &str = "docs/security/users.md";
 const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 103"];
 const REJECTED: &str = "metadata store rejected";
 
-/// Runs the examples under a heading, and returns their output. The pages show raft mode.
+/// Runs the commands under `heading` of a manual page written for raft mode, and returns their
+/// output.
 fn runbook(cluster: &Cluster, page: &str, heading: &str) -> String {
     follow(cluster, page, heading, Mode::Raft, &[])
 }
 
-/// Like [`runbook`], for a page that shows the mode `shown` or needs more variables.
+/// Like [`runbook`], with extra shell variables, for a page whose sample output is from mode
+/// `shown`.
 fn follow(
     cluster: &Cluster,
     page: &str,
@@ -430,7 +432,7 @@ fn halted_followers_and_strays() {
         runbook(cluster, STRAYS, "A follower has halted");
         verify(cluster, "orders", 0, 110);
 
-        // Every broker has a log of a topic that the metadata lacks.
+        // Give every broker a log of a topic that is not in the metadata.
         cluster.json("down");
         for broker in 1..=3 {
             copy(log(broker, "orders-0"), log(broker, "invoices-0"));
@@ -465,8 +467,8 @@ fn locked_out() {
     });
 }
 
-/// No server keeps metadata about the first recovery or the newer topic: only the partition logs
-/// are left. The last recovery runs without the export too.
+/// Repeatedly wipes all metadata and recovers from one old export, so that only the partition logs
+/// show the earlier recoveries and a newer topic. The last round has no export either.
 #[test]
 #[ignore = "make soak"]
 fn soak_repeated_recoveries_from_one_export() {

@@ -3,7 +3,8 @@
 use serde_json::Value;
 use tests::{Cluster, Mode, eventually, with_cluster};
 
-/// The exit status of the command, once the server's endpoint agrees with it.
+/// Returns whether `janus can-stop` allows stopping the server, and waits until the server's
+/// `/can-stop` endpoint agrees.
 fn can_stop(cluster: &Cluster, role: &str, id: i64, allow_downtime: bool) -> bool {
     let status = cluster.status();
     let mut servers = status[format!("{role}s")].as_array().unwrap().iter();

@@ -2,7 +2,8 @@
 
 use tests::{Program, binaries};
 
-/// The test build has the feature `mutants/possible`, as every build of the whole workspace does.
+/// Server binaries must not read `JANUS_MISTAKE`, which enables deliberate bugs, even in workspace
+/// builds, where the `mutants/possible` feature is on.
 #[test]
 fn no_server_build_can_enable_a_mutant() {
     let test_program = std::env::current_exe().unwrap();

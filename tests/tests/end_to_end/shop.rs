@@ -7,7 +7,8 @@ use tests::{Browser, Mode, eventually, http, janus, report};
 
 #[test]
 fn the_shop_sells_through_kills_and_a_switch_in_each_direction() {
-    // The faults take longer than this duration, and the run must wait for the last one.
+    // Use a `--seconds` shorter than the fault schedule, to check that the demo waits for every
+    // fault.
     for mode in Mode::ALL {
         let text = janus(&format!("demo --mode {mode} --seconds 10 --quiet -o json")).success();
         let sold: Value = serde_json::from_str(&text).unwrap();
@@ -38,7 +39,7 @@ fn a_visitor_cuts_the_network_and_nothing_is_lost() {
         |text: &str| format!("document.getElementById('main').textContent.includes('{text}')");
     browser.click("[aria-label='Partition the network']");
     browser.wait_for("it is cut", &says("is isolated"));
-    // A fenced broker leads nothing. "leads 0 partitions" appears only briefly before that.
+    // Wait for "is unavailable": the page shows "leads 0 partitions" only briefly before fencing.
     browser.wait_for("it is fenced", &says("is unavailable"));
     browser.click("[aria-label='Restore the network']");
     browser.wait_for(

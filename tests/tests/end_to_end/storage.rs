@@ -100,7 +100,8 @@ fn dump(files: &[&PathBuf], words: &str) -> String {
         .stdout
         .lines()
         .chain(dumped.stderr.lines())
-        // Kafka 4.3 reports this for the first offset of every segment that does not begin at 0.
+        // Ignore this false alarm, which Kafka 4.3 prints for every segment that does not begin at
+        // 0.
         .filter(|line| !line.trim_start().starts_with("-1 is followed by"))
         .find(|line| complaints.iter().any(|complaint| line.contains(complaint)));
     assert_eq!(complaint, None, "{words}");

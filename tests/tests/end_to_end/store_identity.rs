@@ -58,7 +58,8 @@ fn reports(status: &Value, kind: &str) -> bool {
         && problem.contains("janus mode recover")
 }
 
-/// Both forms of `janus status`, and `/readyz` and the metric of every server, report the conflict.
+/// Asserts that local and remote `janus status`, and every server's `/readyz` and metrics, report
+/// that the metadata store was rejected.
 pub(crate) fn assert_rejected(cluster: &Cluster, kind: &str) {
     let status = cluster.wait_for_status("the store is rejected", |it| reports(it, kind));
     for server in ["brokers", "controllers"].iter().flat_map(|it| status[it].as_array().unwrap()) {
@@ -110,8 +111,8 @@ fn soak_an_empty_store_is_rejected_in_every_mode_and_level() {
     LEVELS.iter().for_each(|level| with_cluster(level, lose_the_store));
 }
 
-/// Starts the controllers with a suffix after `zookeeper.connect`, which their next start does not
-/// have.
+/// Runs `test` while the controllers use a wrong chroot in `zookeeper.connect`, then stops them and
+/// restores their config files.
 fn with_mistyped_chroot(cluster: &Cluster, test: impl FnOnce()) {
     let files = CONTROLLERS.iter().map(|server| path(cluster, server, "server.properties"));
     let files: Vec<_> = files.map(|file| (fs::read_to_string(&file).unwrap(), file)).collect();
@@ -130,14 +131,15 @@ fn mistype_the_chroot(cluster: &Cluster) {
     each(cluster, "stop", BROKERS);
     each(cluster, "stop", CONTROLLERS);
     with_mistyped_chroot(cluster, || {
-        // Controllers that have served do not bootstrap, even if no broker runs.
+        // Controllers that were active before must reject the empty chroot instead of creating a
+        // new cluster in it, even if no broker runs.
         let status = cluster.wait_for_status("the store is rejected", |it| reports(it, "empty"));
         let problem = status["store_problem"].as_str().unwrap();
         assert!(problem.contains("no cluster id") && problem.contains("/janos"), "{problem}");
     });
 
-    // Only the partition logs show that the cluster is not new, as on the first start after an
-    // upgrade.
+    // Remove all saved metadata, so that only the partition logs show that the cluster is not new.
+    // The first start after an upgrade is in the same state.
     replace_controller_disks(cluster);
     for server in BROKERS {
         fs::remove_file(path(cluster, server, "data/janus-metadata-checkpoint")).unwrap();

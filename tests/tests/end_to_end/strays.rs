@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::Value;
 use tests::{Cluster, Program, eventually, http, janus, with_cluster};
 
-/// No checkpoint is written while a test runs, and one replica is enough to serve.
+/// Settings under which no checkpoint is written during a test, and one replica is enough to serve.
 const SETTINGS: [&str; 2] =
     ["replica.high.watermark.checkpoint.interval.ms=3600000", "min.insync.replicas=1"];
 
@@ -99,9 +99,9 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..100);
         cluster.json("down");
-        // Recreate the `-stray` logs that an earlier release left after a start with empty
-        // metadata. Broker 1 has not seen the right metadata since, and the others have created
-        // empty logs.
+        // Rename the logs to `-stray`, as an earlier release did when started with empty metadata.
+        // Give brokers 2 and 3 new empty logs too, as if the correct metadata had reached them
+        // later.
         for broker in 1..=3 {
             let directory = cluster.log_dir(broker);
             let stray = |topic| directory.join(format!("{topic}-0.{broker:032x}-stray"));
@@ -215,7 +215,8 @@ fn soak_a_follower_that_missed_an_unclean_election_keeps_its_suffix() {
         cluster.json("start broker 1");
         cluster.json("start broker 2");
         produce(cluster, "orders", 10..15);
-        // Afterwards, only the config's tombstone shows that an unclean election was allowed.
+        // Delete the config, so that only its tombstone shows that unclean elections were once
+        // allowed.
         cluster.json("topics alter orders --delete-config unclean.leader.election.enable");
         cluster.json("restart broker 1");
         cluster.json("restart controller active");

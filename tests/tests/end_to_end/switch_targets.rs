@@ -21,7 +21,8 @@ fn a_switch_does_not_overwrite_a_cluster_with_the_same_id() {
         let connect = theirs.status()["zookeeper"]["connect"].as_str().unwrap().to_owned();
         let runtime = Runtime::new().unwrap();
         let client = runtime.block_on(Client::connect(&connect)).unwrap();
-        // `janus up` generates a new ID for each cluster.
+        // Write our cluster ID into the other cluster's ensemble, since `janus up` gave it a
+        // different one.
         let id = format!(r#"{{"version":"1","id":{}}}"#, ours.status()["cluster_id"]);
         runtime.block_on(client.set_data("/cluster/id", id.as_bytes(), None)).unwrap();
         assert_rejected(ours, &connect, "metadata of another cluster");
@@ -40,7 +41,8 @@ fn a_switch_does_not_overwrite_a_cluster_with_the_same_id() {
         runtime.block_on(client.mkdir("/kafka/kafka-acl/Topic/secret", &persistent)).unwrap();
         assert_rejected(ours, &format!("{connect}/kafka"), "ACLs (/kafka-acl/Topic/secret)");
 
-        // A new chroot is accepted, and so is the same one after the cluster has left it.
+        // Switch to the same chroot twice: it must be accepted both when new and after an earlier
+        // use.
         for _ in 0..2 {
             ours.json(&format!("mode switch --to zookeeper --zookeeper {connect}/ours"));
             ours.json("mode switch --to raft");

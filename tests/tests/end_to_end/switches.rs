@@ -56,7 +56,7 @@ fn switch(cluster: &Cluster, load: &Load, to: Mode) -> Option<i64> {
     assert_eq!(switched["to"], to.to_string(), "{switched}");
     assert_eq!(switched["leaderless_partitions"], 0, "{switched}");
     wait_until_it_flows(load);
-    // A controller that was elected after the switch does not report the freeze.
+    // `freeze_ms` is absent if the responding controller was elected after the switch.
     switched["freeze_ms"].as_i64()
 }
 
@@ -152,7 +152,8 @@ impl Changes {
                     self.errors.push(format!("{error} for {request:?}"));
                     return;
                 }
-                // A broker whose lease has expired does not know the request's outcome.
+                // Treat these errors as an unknown outcome: a broker that lost the controller
+                // cannot tell whether the request was applied.
                 Ok(error) => {
                     unanswered |=
                         matches!(error, ErrorCode::RequestTimedOut | ErrorCode::NotController);

@@ -42,13 +42,13 @@ fn a_cluster_of_the_first_version_starts_whole() {
     with_old_cluster("5d2892b", assert_whole);
 }
 
-/// Checks what `tests/fixtures/create` wrote with the features of levels 2 and 3.
+/// Checks the users, ACLs, quotas and transactions that `tests/fixtures/create` wrote.
 fn assert_security_and_transactions(cluster: &Cluster) {
     for (kind, entry) in [("users", "SCRAM-SHA"), ("acls", "orders"), ("quotas", "1048576")] {
         let listed = cluster.janus(&format!("{kind} list")).success();
         assert!(listed.contains("app") && listed.contains(entry), "{listed}");
     }
-    // The next producer with its id aborts the transaction that was left open.
+    // Reuse the transactional id `open`, which aborts the transaction that the fixture left open.
     cluster.janus("produce ledger --transactional open").input("later\n").success();
     let committed = cluster.janus("consume ledger --from-beginning --max 2").success();
     assert_eq!(committed, "committed\nlater\n");
@@ -61,7 +61,7 @@ fn a_switched_cluster_of_release_0_2_0_starts_whole_and_is_finalized() {
         assert_whole(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 3);
         assert_security_and_transactions(cluster);
-        // Reading an export verifies the hash that its release computed.
+        // Diff the old release's metadata export with itself, because reading it verifies its hash.
         let export = cluster.data().join("export.json");
         cluster.janus("metadata diff").argument(&export).argument(&export).success();
 
@@ -94,7 +94,8 @@ fn assert_compacted_topics(cluster: &Cluster) {
     }
 }
 
-/// The cleaner of this release left offset gaps between segments, as a power loss does.
+/// The release that wrote this fixture left offset gaps between compacted segments. They must not
+/// be mistaken for the result of a power loss.
 #[test]
 fn compacted_logs_with_gaps_between_segments_start_whole() {
     with_old_cluster("99edd2f", |cluster| {
@@ -129,7 +130,7 @@ fn a_switched_cluster_at_level_2_starts_whole() {
 fn a_switched_cluster_at_level_1_starts_whole_and_is_finalized() {
     with_old_cluster("a5ebc50", |cluster| {
         assert_whole(cluster);
-        // Reading an export verifies the hash that its release computed.
+        // Diff the old release's metadata export with itself, because reading it verifies its hash.
         let export = cluster.data().join("export.json");
         cluster.janus("metadata diff").argument(&export).argument(&export).success();
         let status = cluster
@@ -137,7 +138,8 @@ fn a_switched_cluster_at_level_1_starts_whole_and_is_finalized() {
         assert_eq!(status["features"]["finalized"], json!({"janus.version": 1}));
         assert!(cluster.janus("status").run().stderr.contains("janus features finalize"));
 
-        // A Metadata request must not create a topic that would block the upgrade.
+        // Check that a Metadata request does not auto-create `__transaction_state`, which would
+        // block finalizing the feature level.
         cluster.kcat("-L -t __transaction_state -X allow.auto.create.topics=true").success();
         assert_eq!(cluster.json("features finalize --dry-run")["result"], "ready");
         cluster.json("stop broker 2");

@@ -55,7 +55,7 @@ fn a_quorum_is_replaced_member_by_member_while_clients_write() {
                 wait_until_it_flows(load);
             }
             report("  no controller is left that a file names");
-            // Brokers have learned where the controllers are.
+            // Check that failover works although no broker's config file lists the new controllers.
             cluster.kill("broker 1");
             cluster.wait_for_status("it leads nothing", |it| it["brokers"][0]["leaders"] == 0);
             cluster.create_topic("afterwards", 3, &[]);

@@ -1,4 +1,4 @@
-//! Consumers of a broker with `janus.fetch.zero.copy.enable`.
+//! Tests consumers against a broker with `janus.fetch.zero.copy.enable`.
 
 use tests::with_any_cluster;
 

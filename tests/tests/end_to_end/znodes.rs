@@ -120,7 +120,7 @@ fn trees_of_kafka() -> [Tree; 2] {
     [dead, tree_with_victim(&ensemble)]
 }
 
-/// Like [`trees_of_kafka`], for Janus.
+/// Janus's znode trees with one broker down, and after its restart.
 fn trees_of_janus(cluster: &Cluster) -> [Tree; 2] {
     let ensemble = Ensemble::connect(&zookeeper_connect(cluster));
     command(&cluster.bootstrap, &ensemble);
@@ -261,7 +261,7 @@ fn a_controller_that_names_the_ensemble_in_another_order_fences_nobody() {
         while cluster.active_controller() != 102 {
             cluster.kill("controller active");
         }
-        // This makes every broker receive metadata from the new controller.
+        // Create a topic, so that every broker receives metadata from the new controller.
         cluster.create_topic("next", 3, &[]);
         cluster.wait_until_in_sync();
         assert_eq!(epochs(), before, "a broker was taken for dead");

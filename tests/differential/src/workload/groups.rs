@@ -50,8 +50,8 @@ impl Workload<'_> {
         let is_mixed = self.group.members[1 - slot].as_ref().is_some_and(|it| !it.classic);
         match (member.map(|it| it.classic), self.below(20)) {
             (_, 0..5) => self.inspect_groups(),
-            // Skip this classic heartbeat: in a KIP-848 group, only Janus would detect the topic
-            // change in it.
+            // Skip a classic member's heartbeat in a KIP-848 group after a topic change: Janus
+            // would detect the change while handling it, and Kafka would not.
             (Some(true), 5..8) if is_mixed && self.group.has_stale_topics => Ok(()),
             (_, 5) | (Some(true), 6..8) => {
                 let body = self.member_fields(slot);
@@ -77,8 +77,8 @@ impl Workload<'_> {
         .map(drop)
     }
 
-    /// Starts over after a conversion to the classic protocol, for which Janus chooses another
-    /// generation.
+    /// Deletes and recreates the group. This is needed after a conversion to the classic protocol,
+    /// where Janus and Kafka choose different generation ids.
     fn recreate_group(&mut self) -> Result<()> {
         let group = self.name("group");
         self.call_in("ListGroups", 5..=5, json!({}))?;

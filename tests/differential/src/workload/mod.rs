@@ -161,7 +161,7 @@ impl Workload<'_> {
         (0..self.mostly(count, &[0, 3])).map(|_| element(self)).collect()
     }
 
-    /// One element for each of up to two different topics.
+    /// Builds a request's topic array by calling `element` for up to two distinct random topics.
     fn targets(&mut self, mut element: impl FnMut(&mut Self, Target) -> Value) -> Vec<Value> {
         let count = self.pick(&[1, 1, 2]);
         let mut targets: Vec<_> = (0..self.mostly(count, &[0, 2])).map(|_| self.target()).collect();

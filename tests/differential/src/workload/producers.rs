@@ -18,7 +18,8 @@ const FUTURE_MS: i64 = 5_000_000_000_000;
 enum Kind {
     Idempotent,
     Classic,
-    /// Adds partitions implicitly, and gets a new epoch with each transaction.
+    /// A KIP-890 producer, which adds partitions implicitly and gets a new epoch with each
+    /// transaction.
     Kip890,
 }
 

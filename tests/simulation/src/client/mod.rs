@@ -53,8 +53,8 @@ pub struct Client {
     wire: Wire,
     /// The next offset to fetch, by topic id and partition.
     positions: BTreeMap<(Uuid, i32), i64>,
-    /// The partition's `Exposure::generation` when each fetch position was set. It changes after
-    /// permitted data loss, which resets the position.
+    /// Each partition's data loss counter (`Exposure::generation`) at the time its fetch position
+    /// was set. The position is reset when the counter changes.
     generations: BTreeMap<(Uuid, i32), u32>,
     /// The simulated time at which the scenario started.
     began: Time,
@@ -194,7 +194,8 @@ impl Client {
         overdue
     }
 
-    /// Whether an operator fault explains that a leader lacks committed records of a topic.
+    /// Whether an injected fault, such as a restored disk or lost metadata, permits this topic's
+    /// leaders to lack committed records.
     fn may_lack_records(&self, topic: Uuid) -> bool {
         let evidence = self.evidence.borrow();
         evidence.unverified_disk

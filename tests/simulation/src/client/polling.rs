@@ -57,8 +57,8 @@ impl Client {
     pub(super) async fn poll(&mut self, consumer: &Consumer) {
         let Consumer { from, stay_ms, read_committed, rack } = consumer;
         if *read_committed {
-            // Wait for a pending upgrade only to start together with the producers:
-            // `read_committed` itself works at any feature level.
+            // Wait for any pending upgrade, so that this consumer starts together with the
+            // transactional producers. `read_committed` itself works at any feature level.
             self.enable(JANUS_VERSION, 0).await;
         }
         let until = now() + stay_ms * MILLISECOND;

@@ -36,7 +36,7 @@ pub struct Runbook {
     pub metadata_lost: bool,
     pub broker_disk_lost: bool,
     pub directory_was_missing: bool,
-    /// A partition has lost more than the failure model allows.
+    /// Whether more of a partition's replicas have lost data than the durability guarantee covers.
     pub records_lost: bool,
     /// Whether to run only `janus mode recover`, once and without verifying the result.
     pub recover_only: bool,
@@ -97,8 +97,8 @@ impl Client {
         }
     }
 
-    /// Runs `janus mode recover --use controller-ID`, to replace a restored metadata store that a
-    /// cluster at feature level 1 has accepted as current.
+    /// Forces a metadata recovery with `janus mode recover --use controller-ID`. At feature level
+    /// 1, the cluster may not notice that its metadata store was restored from a backup.
     async fn replace_accepted_store(&self, cluster: &recovery::Cluster) -> Result<(), Problem> {
         let mut confirmation = Confirmation { accepts_loss: false };
         match recovery::recover(cluster, &Options::default(), &mut confirmation).await {
@@ -147,8 +147,9 @@ impl Client {
         Ok(self.verify_replicas()?)
     }
 
-    /// Whether no offline replica has committed records. A broker that learns of a partition while
-    /// a log directory is missing cannot tell whether that directory holds the replica.
+    /// Whether all offline replicas belong to partitions without committed records. Even a new
+    /// replica can be offline, because its broker cannot tell whether a missing log directory holds
+    /// it.
     fn are_offline_replicas_unused(&self, reports: &BTreeMap<i32, Report>) -> bool {
         let logs = &self.evidence.borrow().logs;
         let mut offline = reports.values().flat_map(|it| &it.offline);

@@ -32,8 +32,8 @@ impl Client {
     pub(super) async fn change_access(&mut self, user: &str, access: Access) {
         self.enable(JANUS_VERSION, SECURITY).await;
         let (since, action) = (now(), format!("change the access of {user} to {access:?}"));
-        // A revocation is final only if the grant needed no retry: one that timed out may apply
-        // later.
+        // Verify a revocation only if the preceding grant succeeded on its first attempt: a
+        // timed-out grant request could still be applied after the revocation.
         let is_final =
             self.evidence.borrow_mut().users.remove(user).is_some_and(|it| it.attempts == 1)
                 || access == Access::Granted;

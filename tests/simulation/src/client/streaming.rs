@@ -66,7 +66,7 @@ impl Client {
         }
         let place = (topic, to.index);
         let (mut rejected, mut has_moved) = (None, false);
-        // Remember the current leader, so that any other is known to be elected after `started`.
+        // Remember the current leader: any other leader seen later was elected after `started`.
         let (started, first_leader) = (now(), self.actual_leader(to));
         for sequence in 0..stream.in_flight as i32 {
             let successor = self

@@ -158,9 +158,9 @@ impl Client {
     /// sent at `sent`.
     fn check_in_sync(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let wanted = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
-        // A leader that is partitioned from the controllers may keep using its last known ISR while
-        // those followers fetch from it. It also stays unfenced for a session timeout after each
-        // controller election.
+        // Skip a leader that is fenced or partitioned: it may keep using its last known ISR while
+        // those followers fetch from it. Test both, because a partitioned broker stays unfenced for
+        // a session timeout after each controller election.
         let in_touch = self.metadata.with(|image| image.is_active(broker)) && !is_cut_off(broker);
         let alone_since = self.metadata.alone_since(topic, to.index).filter(|_| in_touch);
         if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
@@ -207,8 +207,8 @@ impl Client {
     /// `sent`.
     fn check_leads(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let Some((leader, since)) = self.metadata.leading(topic, to.index) else { return };
-        // This broker has no successor if the partition is deleted, or is leaderless with no other
-        // eligible replica.
+        // Skip the check if no other broker can have taken over: the partition is deleted, or is
+        // leaderless with no other eligible replica.
         let has_successor = self.metadata.with(|image| {
             let partition =
                 image.topic_names.get(&topic).and_then(|it| image.partition(it, to.index));
@@ -294,8 +294,9 @@ impl Client {
             return Ok(());
         }
         let what = format!("producer id {id} was assigned twice");
-        // Tolerate duplicates until the metadata is recovered: a restored store cannot be detected
-        // while every server that has seen newer metadata is down.
+        // Report a duplicate producer id only if no metadata recovery is pending: controllers
+        // cannot detect a store restored from a backup while every server with newer metadata is
+        // down.
         if !self.metadata.awaits_recovery() {
             evidence.object("producer-id", "", what.clone());
         }
@@ -309,8 +310,9 @@ impl Client {
             accept(answer.error_code)?;
             let (id, epoch) = (answer.producer_id, answer.producer_epoch);
             if let Err(duplicate) = self.check_producer_id(id) {
-                // Back off: quick retries would use up the duplicate ids, and hide a broker that
-                // still assigns them after the metadata recovery.
+                // Back off after a duplicate producer id. Quick retries would exhaust the
+                // duplicates, and so hide a broker that still assigns them after the metadata
+                // recovery.
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 return Err(duplicate);
             }
@@ -322,8 +324,8 @@ impl Client {
 
 /// The header that holds a record's number. Unlike the value, it also exists in a tombstone.
 const NUMBER: &[u8] = b"number";
-/// The prefix of the keys that transactions write. Their values depend on the outcome, so they have
-/// their own checker.
+/// The prefix of record keys written in transactions. These keys are checked separately, because
+/// their latest value depends on which transactions committed.
 pub(super) const TRANSACTIONAL_KEY: &str = "t";
 
 pub(super) fn encode(

@@ -36,8 +36,8 @@ struct Known {
     image: ClusterImage,
     /// The leader for each topic id, partition and leader epoch.
     leaders: BTreeMap<(Uuid, i32, i32), BrokerId>,
-    /// The controller that committed in each epoch of each metadata store, identified by the value
-    /// of `opened` when it opened the store.
+    /// Which controller committed in each (metadata store, controller epoch). A controller is
+    /// identified by the value of the `opened` counter when it opened the store.
     controllers: BTreeMap<(StoreName, ControllerEpoch), u64>,
     newest_epoch: Option<(StoreName, ControllerEpoch)>,
     /// The time of the first metadata commit in the newest controller epoch.
@@ -59,7 +59,7 @@ struct Known {
     deleted_topics: BTreeSet<Uuid>,
     /// Topics that were missing from the active store although they were not deleted.
     forgotten_topics: BTreeMap<Uuid, Arc<str>>,
-    /// The `forgotten_topics` whose name was reused while they were missing.
+    /// The topics that were lost from the metadata, and whose name a new topic then took.
     displaced_topics: BTreeSet<Uuid>,
     /// The latest leader epoch of each partition that began with an unclean election.
     unclean_epochs: BTreeMap<(Uuid, i32), i32>,
@@ -169,7 +169,7 @@ impl Metadata {
         self.lock().deleted_topics.contains(&topic)
     }
 
-    /// The topics that were missing from the active store after an operator fault.
+    /// The topics that disappeared from the metadata because its store was wiped or replaced.
     pub fn forgotten_topics(&self) -> BTreeSet<Uuid> {
         self.lock().forgotten_topics.keys().copied().collect()
     }
@@ -184,7 +184,7 @@ impl Metadata {
         (known.succession.position(), known.image.clone())
     }
 
-    /// Whether an operator fault has altered a metadata store that has not been recovered yet.
+    /// Whether a fault has wiped, replaced or corrupted a metadata store that is not recovered yet.
     pub fn awaits_recovery(&self) -> bool {
         let succession = &self.lock().succession;
         succession.is_tampered() && succession.recovered_generation() == 0

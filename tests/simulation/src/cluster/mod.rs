@@ -154,7 +154,8 @@ pub struct Cluster {
     pub missing_directory: Option<PathBuf>,
     /// Whether `missing_directory` fails with I/O errors. Otherwise it is left out of `log.dirs`.
     pub directory_has_failed: bool,
-    /// The replicas that were unreadable, the latest last. Their directories may have gone offline.
+    /// The paths of replicas that faults made unreadable, oldest first. Their log directories may
+    /// have gone offline.
     pub unreadable_replicas: Vec<PathBuf>,
     /// The highest feature level that each server that is not upgraded supports when it starts.
     pub caps: BTreeMap<NodeId, i16>,
@@ -353,7 +354,8 @@ impl Cluster {
         self.folder.join(format!("node-{}", id_of(node)))
     }
 
-    /// The line of a controller's configuration that names the store of a new cluster.
+    /// The config line that selects the initial metadata store: `zookeeper.connect` or
+    /// `controller.quorum.voters`.
     fn first_store(&self) -> String {
         if self.first_mode == Mode::Zookeeper {
             let typo = if self.wrong_chroot { "s" } else { "" };

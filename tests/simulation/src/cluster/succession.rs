@@ -28,13 +28,13 @@ pub struct Succession {
     stores: BTreeMap<StoreName, Contents>,
     /// The active store and its generation. `None` until a store is opened.
     serving: Option<(StoreName, u32)>,
-    /// An operator fault has altered a store. Until the runbook completes, stores may roll back or
-    /// diverge.
+    /// Whether a fault has wiped, replaced or corrupted a metadata store. Until the operator has
+    /// recovered it, stores may roll back or diverge.
     tampered: bool,
-    /// The last store and controller epoch in use since the operator fault.
+    /// The metadata store and controller epoch that were last active. Set only while `tampered`.
     used: Option<(StoreName, ControllerEpoch)>,
-    /// The store generation that the last metadata recovery started. A store that it replaced may
-    /// still accept writes, which have no effect.
+    /// The generation (a counter of mode switches and recoveries) that the last metadata recovery
+    /// started. Replaced stores may still accept writes, which have no effect.
     recovered_generation: u32,
 }
 
@@ -49,7 +49,8 @@ struct Contents {
 /// What a metadata commit did, as far as mode switches are concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Commit {
-    /// A controller already loaded this commit before its writer got the response.
+    /// The checker has already seen this commit: a controller loaded it from the store before the
+    /// committing controller got the response.
     Known,
     /// A metadata change in the active store.
     Change,
@@ -57,8 +58,8 @@ pub enum Commit {
     Copy,
     /// A commit that made the next metadata store the active one.
     Succession,
-    /// A change in a store that brokers use after an operator fault. It may not continue the
-    /// previous image.
+    /// A change in the active store while the checks are suspended because a store was wiped or
+    /// replaced. It need not build on the previous metadata image.
     Unverified,
 }
 
@@ -80,7 +81,8 @@ impl Succession {
         self.tampered
     }
 
-    /// Suspends the checks after an operator fault, or resumes them from the active store.
+    /// With `true`, suspends the commit checks because a fault has wiped or replaced a metadata
+    /// store. With `false`, resumes them from the active store's contents.
     pub fn set_tampered(&mut self, tampered: bool) {
         (self.tampered, self.used) = (tampered, None);
         let serving = self.serving.map(|(store, _)| store).filter(|_| !tampered);
@@ -99,7 +101,7 @@ impl Succession {
         serving.map(|it| Position { epoch: it.epoch, offset: it.offset }).unwrap_or_default()
     }
 
-    /// The metadata offset that `store` must have reached.
+    /// The highest metadata offset seen in `store`, or 0 while the checks are suspended.
     pub fn offset(&self, store: StoreName) -> Offset {
         self.stores.get(&store).filter(|_| !self.tampered).map_or(0, |it| it.offset)
     }
@@ -130,8 +132,8 @@ impl Succession {
         self.succeed(store).map(drop)
     }
 
-    /// Resets the checker's copy of `store` to the active controller's `image` if, during an
-    /// operator fault, another controller has loaded older metadata.
+    /// Advances the checker's view of `store` to the active controller's `image`. While `tampered`,
+    /// that view can move backward when another controller loads older metadata.
     pub fn resumed(&mut self, store: StoreName, offset: Offset, image: &ClusterImage) {
         let contents = self.stores.entry(store).or_default();
         if self.tampered && contents.offset < offset {
@@ -175,8 +177,8 @@ impl Succession {
         if serving == store {
             return Ok(Commit::Change);
         }
-        // Exempt the record that retires a store: it may take effect before its writer gets the
-        // response.
+        // Allow the old store to commit the mode record that ends a switch: the new store may
+        // become active before that commit's response arrives.
         let leaves = |record: &Record| matches!(record, Record::Mode(it) if it.generation > epoch.generation);
         if decides && epoch.generation < generation && !records.iter().any(leaves) {
             return Err(format!(
@@ -188,14 +190,16 @@ impl Succession {
         Ok(Commit::Copy)
     }
 
-    /// Tracks the active store after an operator fault. A store is active if a recovery created it,
-    /// if it has committed a broker's request, or if such a store has switched to it.
+    /// Classifies a commit and tracks the active store while `tampered`. A store counts as active
+    /// if a recovery created it, it committed a broker's request, or the active store switched to
+    /// it.
     fn follow(&mut self, store: StoreName, epoch: ControllerEpoch, records: &[Record]) -> Commit {
         let generation = epoch.generation;
         let image = &self.stores[&store].image;
         let mode = image.mode.as_deref();
         let serves = mode.map_or(generation == FIRST_GENERATION, |it| name_of(&it.serves) == store);
-        // Only a recovery starts a generation without switching from another store.
+        // Detect a store created by a metadata recovery: it has a later generation, but no mode
+        // switch time (`left_at_ms`).
         let is_recovered =
             generation > FIRST_GENERATION && mode.is_some_and(|it| it.left_at_ms == 0);
         let is_used = self.used == Some((store, epoch))
@@ -236,7 +240,8 @@ impl Succession {
         let same = |record: &Record| !matches!(record, Record::Mode(_) | Record::Copied(_));
         let lacks: Vec<Record> = next.image.delta(&before).into_iter().filter(same).collect();
         if lacks.is_empty() {
-            // The new store may hold more: commits whose response was lost.
+            // Accept extra changes in the new store: they come from commits whose response was
+            // lost.
             return Ok(true);
         }
         let lacks: String = format!("{lacks:?}").chars().take(DIFFERENCE_CHARS_MAX).collect();

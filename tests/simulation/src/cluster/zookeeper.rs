@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use super::{Layout, Stop};
 use crate::kernel::{NodeId, address_of};
 
-/// Two servers, so that a client can fail over.
+/// The size of the ZooKeeper ensemble: two servers, so that a client can fail over.
 pub const SERVERS: usize = 2;
 const PORT: u16 = 2181;
 pub const CHROOT: &str = "/janus";
@@ -23,7 +23,7 @@ pub fn has_slow_ensemble(seed: u64) -> bool {
     seed.is_multiple_of(SLOW_ONE_IN)
 }
 
-/// The ensemble's state outlives its servers, as it would on their disks.
+/// Creates the simulated ZooKeeper ensemble. Its data survives server restarts, as if on disk.
 pub fn ensemble(seed: u64) -> Server {
     let ensemble = Server::new(TICK_MS);
     if has_slow_ensemble(seed) { ensemble.with_bandwidth(SLOW_BYTES_PER_MS) } else { ensemble }

@@ -22,15 +22,16 @@ struct CorruptBatch {
     partition: Partition,
     node: NodeId,
     offsets: Range<i64>,
-    /// `offsets`, extended by the adjacent gaps that compaction left. A replica can prove such a
-    /// gap only while the batches on both sides are intact.
+    /// `offsets` plus the adjacent offset gaps. A replica can tell that compaction left a gap only
+    /// while the batches on both sides of it are intact.
     extent: Range<i64>,
 }
 
 #[derive(Default)]
 pub struct Corruption {
     batches: Vec<CorruptBatch>,
-    /// The replicas of each corrupted partition when its copies were last counted.
+    /// The replica assignment of each corrupted partition at the last check, to detect
+    /// reassignments.
     replicas: BTreeMap<LogId, BrokerIds>,
 }
 
@@ -75,7 +76,8 @@ impl Corruption {
         Some(what)
     }
 
-    /// Forgets the batches of replicas that are intact and in sync again, or no longer assigned.
+    /// Stops tracking a corrupt batch once its replica is repaired and in the ISR, or was
+    /// reassigned.
     pub fn review(&mut self, cluster: &Cluster) {
         self.batches.retain(|batch| {
             let in_sync = cluster.metadata.with(|image| {
@@ -89,17 +91,17 @@ impl Corruption {
         });
     }
 
-    /// The partitions with a corrupt batch whose last intact copy was just removed by a fault or a
-    /// reassignment. Copies are counted only at those moments, so a broker that deletes the last
-    /// one still fails the check.
+    /// Returns the partitions in which a fault or reassignment has just removed the last intact
+    /// replica of a corrupt batch. It checks only after those events, so a broker that deletes the
+    /// last intact replica itself is still reported.
     pub fn unrepairable(&mut self, cluster: &Cluster, after_fault: bool) -> Vec<(LogId, String)> {
         let mut found = Vec::new();
         for batch in &self.batches {
             let is_due =
                 after_fault || self.replicas[&batch.log] != replicas_of(cluster, batch.log);
             let is_corrupt = || !is_intact(&cluster.replica(batch.node, &batch.partition));
-            // Find how far tombstones were purged: a restored replica that missed one could bring
-            // back deleted keys, so it is no source for a repair.
+            // The offset below which compaction has removed tombstones. A replica that missed one
+            // of them cannot serve a repair, because it could bring back deleted keys.
             let purged = || purged_offset(&cluster.replica(batch.node, &batch.partition));
             if is_due && !self.has_intact_copy(cluster, batch, purged()) && is_corrupt() {
                 found.push((batch.log, batch.partition.topic.clone()));
@@ -114,8 +116,8 @@ impl Corruption {
         self.batches.iter().map(|it| (it.log, &it.partition, id_of(it.node)))
     }
 
-    /// Whether another replica can repair `batch`. One that missed a tombstone below `purged`
-    /// cannot.
+    /// Whether another replica has the data to repair `batch`. Replicas that may have missed a
+    /// tombstone that was compacted away below offset `purged` do not count.
     fn has_intact_copy(&self, cluster: &Cluster, batch: &CorruptBatch, purged: i64) -> bool {
         let nodes = replicas_of(cluster, batch.log).into_iter().map(|id| id as usize - 1);
         nodes.filter(|node| *node != batch.node).any(|node| {
@@ -138,7 +140,8 @@ impl CorruptBatch {
         self.log == other.log && intersect(&self.offsets, &other.offsets)
     }
 
-    /// Whether this corruption keeps its replica from telling if it has the `other` batch.
+    /// Whether this corrupt batch, with its adjacent offset gaps, overlaps `other`. If so, this
+    /// batch's replica cannot be used to repair `other`.
     fn may_hide(&self, other: &Self) -> bool {
         self.log == other.log && intersect(&self.extent, &other.offsets)
     }
@@ -148,8 +151,8 @@ fn intersect(a: &Range<i64>, b: &Range<i64>) -> bool {
     a.start < b.end && b.start < a.end
 }
 
-/// The offsets between the neighbors of a batch in its segment. `corrupt` are the base offsets of
-/// the batches that `stored` omits.
+/// The offset range of batch `stored[index]`, widened by the offset gaps on both sides. `corrupt`
+/// yields the base offsets of corrupt batches, which are not in `stored`.
 fn extent(
     directory: &Path,
     stored: &[StoredBatch],

@@ -22,7 +22,7 @@ pub enum Loss {
     Crash,
     /// The replica has its records, but may be unable to read some of them.
     Unreadable,
-    /// Unsynced data is lost.
+    /// A power failure, in which the broker lost its unsynced data.
     Power,
     Disk,
 }

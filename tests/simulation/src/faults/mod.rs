@@ -224,7 +224,7 @@ impl Faults {
         }
     }
 
-    /// Records a fault that has taken effect, and the faults that it overlaps with.
+    /// Adds a started fault, and the faults that it overlaps with, to the coverage statistics.
     fn count(&self, what: &Trouble, evidence: &mut Evidence) {
         let unrepaired = self.corrupt_brokers().next().map(|_| "corrupt".to_owned());
         let active = self.active.iter().map(|it| &it.1);
@@ -237,13 +237,13 @@ impl Faults {
     pub fn explain_leaving(&self, leaver: &Leaver, lag_max: Time) -> bool {
         let Leaver { at, elected_at, broker, incarnation, .. } = *leaver;
         self.bad_disks.contains(&broker)
-            // The broker has been down for a session timeout, with no controller available to fence
-            // it.
+            // Allow the shrink if the follower has been down for a session timeout, with no
+            // controller available to fence it.
             || self.stopped_at.get(&incarnation).is_some_and(|since| at >= since + SILENCE_MAX)
             || self.disturbed_since.is_some_and(|since| at >= since + lag_max)
             || self.unheard_since.is_some_and(|since| at >= since + SILENCE_MAX)
-            // The leader requested the shrink during the fault, and the request waited for a
-            // controller election.
+            // Allow a late shrink that the leader requested during the fault, if the request had to
+            // wait for a controller election.
             || self.silence_ended_at.is_some_and(|end| elected_at <= end + ELECTION_MAX)
                 && at <= elected_at + RECONNECT_MAX
     }
@@ -466,8 +466,8 @@ impl Faults {
         true
     }
 
-    /// Records the incarnation id of a broker that stops. An ISR with it is not full until it has
-    /// registered again.
+    /// Records that a broker has stopped, with its incarnation id. The cluster does not count as
+    /// healthy until that broker has registered again.
     fn stops(&mut self, node: NodeId, cluster: &Cluster) {
         if cluster.layout.broker_nodes().contains(&node) {
             let id = id_of(node);

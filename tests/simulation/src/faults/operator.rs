@@ -1,8 +1,8 @@
-//! Injects operator faults, and decides when the simulated operator follows the runbook.
+//! Injects *operator faults*: those that need a manual recovery, such as a wiped or restored disk.
 //!
-//! An operator fault opens an incident. The runbook starts once no fault is active, and its
-//! completion closes the incident. Clients continue throughout, but the cluster does not have to be
-//! available until then.
+//! Once no fault is active, a simulated operator follows the recovery runbook. The time from the
+//! fault until the runbook completes is an *incident*. Clients keep running during it, but the
+//! cluster does not have to be available.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ type Skipped = &'static str;
 #[derive(Default)]
 pub(super) struct Incident {
     stage: Stage,
-    /// What the operator knows about the incident.
+    /// What has been lost so far, which tells the simulated operator which recovery steps to run.
     runbook: Runbook,
     /// A recovery runbook that is due, but that the simulated operator has not started yet.
     due: Option<Runbook>,
@@ -39,7 +39,8 @@ pub(super) struct Incident {
     backup: Option<Backup>,
     export: Option<(Position, ClusterImage)>,
     foreign: Option<Backup>,
-    /// The servers of the active temporary fault, and the data that they get back when it ends.
+    /// The servers whose disks are temporarily swapped out, and the data to restore when that fault
+    /// ends.
     displaced: Option<(Vec<Machine>, Option<Backup>)>,
     /// Controllers whose raft log is corrupt, or may conflict with that of a corrupt leader.
     corrupt: BTreeSet<NodeId>,
@@ -215,8 +216,8 @@ impl Faults {
             }
             None => {
                 cluster.metadata.set_tampered(true);
-                // Even a temporary fault can lose metadata: a mode switch may move it onto the
-                // temporary disks.
+                // Count even a temporary disk swap as metadata loss if the cluster can switch
+                // modes: a switch may move the metadata onto the disks that are removed afterwards.
                 let is_lost = is_permanent || cluster.other_mode().is_some();
                 runbook.metadata_lost |= is_lost;
                 evidence.store_tampered = true;
@@ -356,8 +357,9 @@ impl Faults {
     }
 }
 
-/// Whether a broker may lead a partition again whose followers have not learned its high watermark.
-/// Without unclean recovery they would truncate the records in between, as in Kafka.
+/// Whether `node` alone knows some partition's latest high watermark, and no running ISR member can
+/// take over. If it then leads with an older log and unclean recovery is off, its followers
+/// truncate committed records, as in Kafka.
 fn is_only_witness(node: NodeId, cluster: &Cluster) -> bool {
     let image = cluster.metadata.image();
     let others = || cluster.layout.broker_nodes().filter(|it| *it != node);

@@ -20,8 +20,8 @@ use crate::system_calls::kernel;
 pub(super) const TRIGGER_WINDOW: Time = 2 * SECOND;
 /// The scrubber must get every corrupt batch repaired within this time after the last fault.
 const SCRUB_MAX: Time = 15 * SECOND;
-/// When the operator restarts a broker whose disk works again, if the cluster still needs that
-/// disk.
+/// How long the simulated operator waits before restarting a broker whose failed disk works again
+/// and is still needed.
 const RESTART_AFTER: Time = 3 * SECOND;
 
 #[derive(Default)]
@@ -85,8 +85,8 @@ impl Faults {
             Trouble::Corrupt { of, on } => {
                 let node = node_of(*on, &cluster.layout);
                 let corrupted = self.storage.corruption.inject(cluster, of, node);
-                // Count this as data loss: the batch may have been the proof that compaction
-                // removed another.
+                // Count the corruption as data loss: without this batch, the replica may be unable
+                // to prove that an adjacent offset gap came from compaction.
                 self.storage.has_destroyed |= corrupted.is_some();
                 self.bad_disks.insert(id_of(node));
                 return Ok(format!("; {}", corrupted.ok_or("no flushed batch has another copy")?));
@@ -122,7 +122,7 @@ impl Faults {
         }
     }
 
-    /// Turns the triggers that have fired into ordinary power cuts.
+    /// Registers the power cuts whose `PowerCutTrigger` has fired as ordinary active faults.
     pub(super) fn take_power_cuts(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
         for node in std::mem::take(&mut cluster.world.triggered) {
             let lasts =

@@ -1,4 +1,4 @@
-//! Fault families: each concentrates a share of the seeds on one way to lose records.
+//! Defines fault families: groups of generated scenarios that each target one way to lose records.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -9,11 +9,13 @@ use mutants::Mutant;
 pub enum Family {
     /// Power cuts around the segment rolls of compacted topics.
     Roll,
-    /// Strays and restored disks return after tombstones have expired.
+    /// Outdated logs, from `-stray` directories or restored disks, come back into use after the
+    /// other replicas have compacted their tombstones away.
     Return,
     /// New producers pipeline their first batches through outages and failovers.
     Pipeline,
-    /// Log directories fail or are missing, also under single replicas and moves.
+    /// Log directories fail or go missing, including with unreplicated topics and during replica
+    /// moves.
     Directories,
     /// Brokers crash repeatedly around a power cut.
     Overlap,
@@ -23,7 +25,7 @@ pub enum Family {
     Corruption,
     /// The power fails at an arbitrary disk call of a roll, a compaction or a move.
     CrashPoint,
-    /// Brokers stay away for about as long as the controller waits before it replaces them.
+    /// Brokers stay down for about the timeout after which the controller reassigns their replicas.
     Healing,
 }
 
@@ -65,7 +67,7 @@ impl Family {
         Self::value_variants().iter().copied().find(|it| it.mutants().contains(&mutant))
     }
 
-    /// The coverage events of this family. Any run with one of them counts as covering the family.
+    /// The names of the coverage events that show that a run has exercised this fault family.
     pub fn events(self) -> &'static [&'static str] {
         match self {
             Self::Roll => &["segment-gap"],

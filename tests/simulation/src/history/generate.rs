@@ -11,28 +11,28 @@ use super::{
 use crate::kernel::Random;
 
 const BROKERS: u64 = 3;
-/// All faults begin within this time.
+/// The time window, from the scenario's start, in which all generated faults begin.
 const FAULTS_MS: u64 = 4_000;
 pub(super) const KEYS: u64 = 3;
 /// One in this many seeds gets its scenario from the disk fault generator, `storage`.
 const STORAGE_ONE_IN: u64 = 2;
 /// One in this many disk fault scenarios mixes all kinds of faults instead of using one `Family`.
 const MIXED_ONE_IN: u64 = 3;
-/// One in this many scenarios lets faults overlap, among those that are not from `storage` and have
-/// no operator faults.
+/// One in this many scenarios lets faults overlap. This excludes disk fault scenarios and those
+/// that need a manual recovery.
 const OVERLAP_ONE_IN: u64 = 3;
-/// One in this many histories has mode switches.
+/// One in this many generated scenarios switches between ZooKeeper and raft mode.
 const SWITCHES_ONE_IN: u64 = 5;
-/// One in this many histories has operator faults.
+/// One in this many scenarios has a fault that needs a manual recovery, such as a wiped disk.
 const INCIDENTS_ONE_IN: u64 = 6;
 /// One in this many clusters starts at an older feature level.
 const UPGRADES_ONE_IN: u64 = 4;
-/// One in this many clusters syncs before it acknowledges.
+/// One in this many generated clusters sets `flush.messages`, to fsync before acknowledging writes.
 const FLUSHING_ONE_IN: u64 = 5;
 /// One in this many clusters has several fetchers per leader.
 const FETCHERS_ONE_IN: u64 = 8;
 
-/// In one of this many clusters, idle state expires within seconds.
+/// One in this many generated clusters expires idle producers and transactional ids within seconds.
 const EXPIRATIONS_ONE_IN: u64 = 8;
 
 /// One in this many clusters scans its logs for corruption within seconds, apart from those that

@@ -1,8 +1,8 @@
-//! Generates operator faults.
+//! Generates faults that need a manual recovery, such as a disk restored from an old backup.
 //!
-//! Stale data only does harm if something changed after it was copied. So every incident has the
-//! same outline: a backup, then changes (new records, a smaller ISR, a new topic), then the fault,
-//! often with restarts around it.
+//! A backup only does harm if something has changed since. So each scenario takes a backup, makes
+//! changes (new records, a smaller ISR, a new topic), and then injects the fault, often with
+//! restarts around it.
 
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, once, step, wait};
@@ -12,9 +12,10 @@ use super::{
 };
 
 const TOPIC: &str = "o";
-/// A topic that is created after the backup.
+/// The name of a topic that is created after the disks are backed up, so that the backup lacks it.
 const NEW_TOPIC: &str = "n";
-/// How long brokers stay down, so that a metadata recovery times out on every one of them.
+/// The brokers' downtime, long enough that `janus mode recover` gives up on all of them and uses
+/// stale metadata.
 const STALE_RECOVERY_MS: u64 = 18_000;
 const CONTENTS: [Contents; 5] =
     [Contents::Empty, Contents::Empty, Contents::Backup, Contents::Backup, Contents::Foreign];
@@ -29,7 +30,7 @@ struct Incident<'a> {
     brokers: Vec<Machine>,
 }
 
-/// Adds an operator fault to `history`, with the backup and the changes that precede it.
+/// Adds a disk backup, some later changes, and then a fault that needs a manual recovery.
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
     let backup_ms = draw.between(200, 2_000);
     let at_ms = backup_ms + draw.between(800, 1_500);
@@ -96,8 +97,8 @@ impl Incident<'_> {
             Disks::Controllers,
             Disks::Ensemble,
         ]);
-        // Target the active metadata store instead: a raft cluster that never switches has no
-        // ensemble.
+        // Without mode switches the cluster may have no ZooKeeper ensemble, so replace the disks of
+        // the active metadata store instead.
         let disks =
             if disks == Disks::Ensemble && !self.history.switches() { Disks::Store } else { disks };
         let with = *self.draw.one_of(&CONTENTS);
@@ -164,8 +165,8 @@ impl Incident<'_> {
             _ => OperatorFault::MissingDirectory { number: self.draw.between(1, 2) as usize, on },
         };
         self.fault(self.at_ms, self.lasts_ms, fault);
-        // Sometimes disable unclean recovery. With it, followers hardly ever have to halt to keep
-        // committed records.
+        // Sometimes disable unclean recovery, to test followers that stop replicating instead of
+        // truncating committed records. That hardly ever happens while it is enabled.
         if self.draw.one_in(3) {
             self.history.settings.push(Setting {
                 key: "janus.unclean.recovery.timeout.ms".into(),
@@ -191,8 +192,8 @@ impl Incident<'_> {
         }
     }
 
-    /// Forces a metadata recovery from the backup, while all brokers are down. The backup's ISRs
-    /// contain one broker, which misses the later changes.
+    /// Forces a recovery from a stale metadata backup while all brokers are down. In that backup,
+    /// the only ISR member is a broker that misses the later writes.
     fn recover_from_stale_copy(&mut self) {
         let end_ms = self.at_ms + self.lasts_ms;
         let late_ms = end_ms + STALE_RECOVERY_MS;
@@ -219,8 +220,8 @@ impl Incident<'_> {
         self.fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
-    /// Restarts brokers, or sometimes starts a metadata recovery while those with the latest
-    /// metadata are down. They may return at any step of it.
+    /// Usually restarts brokers. One time in four, starts a metadata recovery while the brokers
+    /// with the latest metadata are down. Those may return at any point of the recovery.
     fn restart_brokers_or_recover_early(&mut self) {
         if !self.draw.one_in(4) {
             return self.restart_brokers();
@@ -235,7 +236,8 @@ impl Incident<'_> {
         self.fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
-    /// Restarts up to three brokers. The first one may miss the changes made since the backup.
+    /// Restarts up to three brokers. The first may stay down from the time of the disk backup, and
+    /// so miss all later changes.
     fn restart_brokers(&mut self) {
         for index in 0..self.draw.below(4) as usize {
             let is_stale = index == 0 && self.draw.one_in(2);

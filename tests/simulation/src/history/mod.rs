@@ -43,7 +43,8 @@ pub struct History {
     pub controllers: usize,
     /// Whether each broker has a second log directory. A log directory fault implies this.
     pub two_directories: bool,
-    /// Whether faults begin even if they may exceed the failure model. Otherwise they wait.
+    /// Whether faults start on schedule even if together they exceed what the cluster must
+    /// tolerate. If false, such faults are postponed.
     pub overlap: bool,
     /// The highest feature level that a server supports until it is upgraded. None: the latest.
     pub level: Option<i16>,
@@ -171,7 +172,7 @@ pub enum Operation {
     Delete {
         topic: String,
     },
-    /// Deletes all but the last records.
+    /// Sends DeleteRecords for all but the last `keep` records of a partition.
     Trim {
         of: Partition,
         keep: u32,
@@ -192,7 +193,7 @@ pub enum Operation {
         of: Partition,
         to: Vec<i32>,
     },
-    /// Switches the cluster to the other mode.
+    /// Switches the cluster from ZooKeeper mode to raft mode, or the reverse.
     Switch,
     /// Requests the latest feature level once. The cluster may reject the request.
     Finalize,
@@ -217,8 +218,8 @@ pub struct Stream {
 /// A fault with a start time and a duration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
-    /// The start time, relative to the scenario's start. The fault is delayed until the failure
-    /// model allows it.
+    /// The fault's start time, relative to the scenario's start. It starts later if it would cause
+    /// more simultaneous failures than the cluster must tolerate.
     pub at_ms: u64,
     pub lasts_ms: u64,
     pub what: Trouble,
@@ -232,8 +233,8 @@ pub enum Trouble {
     Terminate(Machine),
     /// A power failure, which loses unsynced data.
     PowerCut(Machine),
-    /// Cuts the power a given number of disk operations after the activity next starts. Has no
-    /// effect if the broker does not start the activity soon.
+    /// Cuts the broker's power `changes` disk operations after it next starts `activity`, such as a
+    /// segment roll. Has no effect unless that activity starts soon.
     PowerCutDuring {
         activity: Activity,
         changes: u32,
@@ -318,10 +319,11 @@ pub enum OperatorFault {
     Backup,
     /// Kills the servers and replaces their data permanently. They restart when the fault ends.
     Replace { disks: Disks, with: Contents },
-    /// Restarts the servers on other data, and on their own data when the fault ends.
+    /// Temporarily swaps the contents of `disks` for `with`. The servers restart at the swap, and
+    /// again with their original data when the fault ends.
     Exchange { disks: Disks, with: Contents },
-    /// Restarts the controllers with a mistyped chroot, and with the correct one when the fault
-    /// ends. Without a configured ensemble, exchanges the store for an empty one.
+    /// Restarts the controllers with a mistyped ZooKeeper chroot until the fault ends. If ZooKeeper
+    /// is not configured, they get an empty metadata store for that time instead.
     WrongChroot,
     /// Kills a controller, whose raft log silently loses every entry written since the backup.
     CorruptLog(Machine),
@@ -348,9 +350,9 @@ pub enum Disks {
 /// What an [`OperatorFault`] puts on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contents {
-    /// Newly formatted, with the same cluster id.
+    /// A newly formatted disk with the same cluster id.
     Empty,
-    /// The last [`OperatorFault::Backup`].
+    /// The disk's contents at the last [`OperatorFault::Backup`].
     Backup,
     /// The data of another cluster with the same cluster id and topic names.
     Foreign,
@@ -411,7 +413,7 @@ impl History {
                 .any(|it| matches!(it, Operation::ElectUnclean { of } if of.topic == topic))
     }
 
-    /// Whether the history contains a mode switch.
+    /// Whether the scenario switches between ZooKeeper and raft mode.
     pub fn switches(&self) -> bool {
         let mut steps = self.clients.iter().flat_map(|client| &client.steps);
         steps.any(|step| step.operation == Operation::Switch)
@@ -424,7 +426,8 @@ impl History {
         })
     }
 
-    /// Whether a fault needs the data of another cluster.
+    /// Whether a fault replaces a disk with one from another cluster, which must then be simulated
+    /// first.
     pub fn needs_foreign_cluster(&self) -> bool {
         self.operator_faults().any(|fault| {
             matches!(

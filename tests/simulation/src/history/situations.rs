@@ -33,7 +33,7 @@ const ALL: [Situation; 16] = [
 const TOPIC: &str = "s";
 const BROKERS: [usize; 3] = [1, 2, 3];
 
-/// Adds one scenario to a history.
+/// Adds the clients and faults of one randomly chosen scenario from `ALL` to `history`.
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
     let situation = *draw.one_of(&ALL);
     situation(draw, history);
@@ -52,19 +52,22 @@ fn created_again(draw: &mut Draw, history: &mut History) {
         step(produce(0, 10, 100, key), draw.between(2, 10) as u32, 10),
         once(Operation::Read { from: partition(0) }),
     ];
-    // The groups map to different offsets topic partitions, which often have different leaders.
+    // Commit for two groups, which map to different `__consumer_offsets` partitions and so often
+    // have different coordinators.
     steps.extend(["g", "h"].map(|group| once(commit(group))));
     if trims {
         steps.push(once(Operation::Trim { of: partition(0), keep: draw.below(3) as u32 }));
-        // Brokers write a checkpoint before the deletion, and get no chance to write another.
+        // Time the checkpoints so that brokers write one before the topic is deleted, and are
+        // killed before the next.
         history.set("replica.high.watermark.checkpoint.interval.ms", draw.between(800, 1_500));
         for broker in BROKERS {
             let kill = Trouble::Kill(Machine::Broker(broker));
             add_fault(history, again_ms + draw.between(50, 300), 500, kill);
         }
     } else if hangs {
-        // Freeze a group coordinator so that it learns of the deletion and the creation together,
-        // or takes over just then. Spare broker 1, which clients contact first.
+        // Freeze two brokers, or freeze one and kill another, so that a group coordinator sees the
+        // topic's deletion and recreation together or fails over just then. Spare broker 1, which
+        // clients contact first.
         let others = draw.some_of(&BROKERS[1..], 2);
         let (frozen, other) = (Machine::Broker(others[0]), Machine::Broker(others[1]));
         add_fault(history, again_ms - 500, 1_500, Trouble::Freeze(frozen));
@@ -221,7 +224,8 @@ fn end_of_a_new_leader(draw: &mut Draw, history: &mut History) {
     let brokers = replicas(history);
     let at_ms = draw.between(100, 600);
     add_fault(history, at_ms, 1_500, Trouble::Freeze(brokers[2]));
-    // Keep the delay short: the next leader would learn the high watermark within one fetch.
+    // Kill the leader right after the freeze: one more fetch would tell the next leader the high
+    // watermark.
     add_fault(history, at_ms + draw.between(1, 5), 800, Trouble::Kill(brokers[0]));
     let write = step(produce(0, 1, 10, None), 80, draw.between(3, 8));
     add_client(history, Producer::Once, vec![write]);

@@ -424,7 +424,7 @@ impl Generator<'_> {
         add_fault(history, at_ms, lasts_ms, what);
     }
 
-    /// Leaves only the outdated replica `survivor`, and requests an unclean election.
+    /// Lets the replica `survivor` fall behind, kills the others, and requests an unclean election.
     fn add_alternation(
         &mut self,
         of: Partition,

@@ -9,10 +9,10 @@ use super::{
 const TOPIC: &str = "w";
 /// The interval between the starts of two switches.
 const INTERVAL_MS: u64 = 3_000;
-/// The duration of a switch without faults: to raft, and to ZooKeeper.
+/// The approximate duration of a fault-free mode switch, as [to raft, to ZooKeeper].
 const LASTS_MS: [u64; 2] = [60, 600];
 
-/// Adds one to three switches to a history.
+/// Adds one to three switches between ZooKeeper and raft mode to `history`.
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
     if draw.one_in(2) {
         history.controllers = 3;

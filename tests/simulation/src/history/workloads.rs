@@ -10,11 +10,11 @@ use super::{
     Producer, REPLICA_SELECTOR, Setting, Step, Topic, TransactionalProducer, Trouble,
 };
 
-/// Transactional producers are active for about this long if nothing fails.
+/// The approximate running time of a transactional producer when no fault occurs.
 const ACTIVE_MS: u64 = 2_000;
 
-/// Adds at most one workload. It replaces some of the first `random_clients` clients, to keep the
-/// history short.
+/// May add a workload of transactions, consumer groups or follower reads. It replaces all but one
+/// of the first `random_clients` clients, to keep the run short.
 pub(super) fn add(draw: &mut Draw, history: &mut History, random_clients: usize) {
     let add_workload = match draw.below(16) {
         0..4 => transactions,
@@ -121,7 +121,8 @@ fn add_input(draw: &mut Draw, history: &mut History) -> Partition {
     to
 }
 
-/// Delays a request or response until after its retry, often into the next transaction.
+/// Adds a fault that delays a transactional request or response until after the sender has retried,
+/// often into the next transaction.
 fn delay_request(draw: &mut Draw, history: &mut History, at_ms: u64) {
     let (api, responses, longest_ms) = *draw.one_of(&[
         (ApiKey::EndTxn, false, 1_500),
@@ -175,8 +176,8 @@ fn markers_compacted_during_outage(draw: &mut Draw, history: &mut History) {
     add_fault(history, draw.between(200, 600), draw.between(2_000, 3_000), kill);
 }
 
-/// Each broker coordinates one producer. The second one to die may have loaded an unreplicated
-/// Prepare record.
+/// Runs one transactional producer per broker, and kills two coordinators in a row. The second may
+/// have loaded a Prepare record that was not fully replicated.
 fn coordinators_die_in_turn(draw: &mut Draw, history: &mut History) {
     history.set("transaction.state.log.num.partitions", 3);
     let outputs = add_topic(draw, history, "x", 3, Vec::new());
@@ -208,8 +209,8 @@ fn add_steady_producer(
     add_application(history, vec![once(Operation::Transact(producer))]);
 }
 
-/// A leader dies with records that no follower has, or that only its successor has, which then dies
-/// too.
+/// Kills a leader that has unreplicated records. In half of the cases only the next leader has
+/// fetched them, and is killed too.
 fn lose_log_end(draw: &mut Draw, history: &mut History, at_ms: u64) {
     let (first, twice) = (draw.below(3) as usize, draw.one_in(2));
     kill_stalled_leaders(draw, history, at_ms, first, twice);
@@ -321,7 +322,8 @@ fn follower_reads(draw: &mut Draw, history: &mut History) {
     add_application(history, vec![once(Operation::Poll(consumer))]);
 }
 
-/// Changes ACLs, users and quotas, mostly where a mode switch or a recovery has to carry them over.
+/// Adds changes of ACLs, users and quotas, mostly to scenarios in which they must survive a mode
+/// switch or a metadata recovery.
 pub(super) fn add_security(draw: &mut Draw, history: &mut History) {
     let moves_metadata = history.switches() || history.operator_faults().next().is_some();
     if !draw.one_in(if moves_metadata { 3 } else { 20 }) {

@@ -100,8 +100,9 @@ pub(super) struct StoredLog {
 }
 
 impl StoredLog {
-    /// The offset of a transactional record or marker that follows a higher producer epoch or
-    /// coordinator epoch. A log that has expired the producer cannot recognize a delayed marker.
+    /// Finds the offset of a record or marker that should have been fenced for its stale producer
+    /// or coordinator epoch. With `producers_expire`, stale markers are allowed, because the broker
+    /// may have forgotten the newer epoch.
     fn fenced_batch(&self, producers_expire: bool) -> Option<i64> {
         let mut epochs = BTreeMap::new();
         let mut transactional = self.records.iter().filter(|(header, _)| header.is_transactional());
@@ -177,8 +178,8 @@ impl View {
     }
 
     /// Checks that the last stable offset passes a transaction only once its marker is below the
-    /// high watermark. Producer snapshots lack that state, so only markers since the broker's start
-    /// count.
+    /// high watermark. Skips markers from before the broker's last start, because producer
+    /// snapshots do not record which markers are unreplicated.
     fn check_stable_offset(&self, read: &Read, cluster: &Cluster) -> Option<String> {
         let Range { start: stable, end: high_watermark } = read.unstable.clone()?;
         let mut starts = cluster.broker_starts.iter();

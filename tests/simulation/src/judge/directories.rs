@@ -13,7 +13,7 @@ use crate::system_calls::kernel;
 
 /// How long after another fault a broker may still be without a controller.
 const RECONNECT_MAX: Time = 4 * SECOND;
-/// How long a full directory may keep an incomplete copy of a lost replica.
+/// The time within which a full log directory must drop a partially re-replicated log.
 const DROP_MAX: Time = 2 * SECOND;
 
 /// Checks that log directory faults affect only their own replicas. `last_fault` is when any other

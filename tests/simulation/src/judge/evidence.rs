@@ -39,7 +39,7 @@ pub struct Evidence {
     /// The writes and reads of each partition. The key has the topic id, so that a recreated topic
     /// has separate entries.
     pub logs: BTreeMap<(Uuid, i32), Log>,
-    /// The start of the current fault-free period. `None` during a fault or an incident.
+    /// The start of the current fault-free period. `None` during a fault or a manual recovery.
     pub calm_since: Option<Time>,
     /// Topics whose deletion a client has requested.
     pub deleted: BTreeSet<Uuid>,
@@ -53,17 +53,17 @@ pub struct Evidence {
     pub trims_under_way: BTreeMap<Partition, i64>,
     /// Brokers that have a corrupt block.
     pub damaged: BTreeSet<i32>,
-    /// Topics that lost more than the failure model allows. They may be unreadable, but a client
-    /// that can read them must find everything.
+    /// Topics that had more replica failures than Janus guarantees to tolerate. They may be
+    /// unreadable, but a successful read must return every record.
     pub beyond_the_model: BTreeSet<String>,
     /// An operator fault destroyed metadata, so a recovery may have undone the deletion of a topic.
     pub metadata_lost: bool,
-    /// An operator fault has altered a store, and may have left another cluster's tree in the
-    /// ensemble.
+    /// Whether a fault has wiped or replaced a metadata store. ZooKeeper may then hold another
+    /// cluster's znodes.
     pub store_tampered: bool,
-    /// A broker runs on a restored or foreign disk while unclean recovery is off, and the runbook
-    /// is not complete. As the last member of an ISR it leads with an outdated log while its
-    /// followers halt.
+    /// Whether a broker runs on a backup or another cluster's disk, with unclean recovery off and
+    /// the manual repair unfinished. If it was the last ISR member, it leads with an outdated log
+    /// and its followers stop replicating.
     pub unverified_disk: bool,
     /// A broker got back an older copy of its logs, with records that DeleteRecords has removed
     /// since.
@@ -84,7 +84,8 @@ pub struct Evidence {
     /// metadata.
     commits: Vec<Option<Uuid>>,
     records: u64,
-    /// Counts the one-off client ids given to operations whose order the checker must not verify.
+    /// The number of single-use client ids issued. An operation gets one to exempt it from the
+    /// per-client ordering check.
     strangers: u32,
 }
 
@@ -104,11 +105,10 @@ pub struct Log {
     key: Key,
     /// The numbers of all records that clients have sent.
     sent: Vec<u64>,
-    /// The offsets and numbers of the records that were committed before the durability guarantee
-    /// was suspended, and that no fault has destroyed. They need not be served, but must stay on
-    /// some disk.
+    /// The (offset, record number) of records that were committed before a permitted data loss and
+    /// survived it. Brokers need not serve them, but must keep them on some disk.
     pub(super) formerly_committed: BTreeSet<(i64, u64)>,
-    /// The numbers of the records that were acknowledged with acks=all, by offset.
+    /// Maps each offset that was acknowledged with acks=all to its record's unique number.
     pub acknowledged: BTreeMap<i64, u64>,
     /// Records that were acknowledged with acks=all or returned to a consumer, by offset.
     pub committed: BTreeMap<i64, u64>,

@@ -21,8 +21,8 @@ pub struct Exposure {
     pub voids_transactions: bool,
     /// The topics that transactions use and whose durability guarantee was suspended.
     transactional_topics: BTreeSet<String>,
-    /// All topics that transactions use, once the coordinator may reuse a producer epoch. A
-    /// partition then treats new batches as duplicates.
+    /// The transactional topics that may drop new batches as duplicates, because the coordinator
+    /// lost state and may reuse a producer epoch.
     with_reused_epochs: BTreeSet<String>,
 }
 
@@ -35,8 +35,8 @@ impl Exposure {
         self.changes.contains_key(&log)
     }
 
-    /// Whether a log that ends in this leader epoch, such as a backup, may have records whose loss
-    /// was accepted.
+    /// Whether a log that ends in `last_epoch`, such as a backup, is from before the partition's
+    /// last permitted data loss, and so may still contain the lost records.
     pub fn predates_loss(&self, log: LogId, last_epoch: Option<i32>) -> bool {
         last_epoch < self.restored_in.get(&log).copied()
     }
@@ -55,8 +55,8 @@ impl Exposure {
         self.current.values().any(|topic| topic.starts_with("__"))
     }
 
-    /// Whether to ignore a violation, because a transaction is atomic only while all its partitions
-    /// keep their records.
+    /// Whether to ignore a violation because a partition that transactions use had permitted data
+    /// loss. A transaction is atomic only while all its partitions keep their records.
     pub(super) fn excuses(&self, kind: &str, subject: &str) -> bool {
         let topic = subject.split('/').next().unwrap_or_default();
         let is_of_consumer = matches!(kind, "unstable" | "follower" | "wake-up" | "lost")
@@ -68,7 +68,8 @@ impl Exposure {
 }
 
 impl Evidence {
-    /// Suspends a partition's durability guarantee. Returns false if it is suspended already.
+    /// Stops requiring a partition's committed records to be readable, after permitted data loss.
+    /// Returns false if that check is suspended already.
     pub fn expose(&mut self, history: &History, log: LogId, topic: &str) -> bool {
         let exposure = &mut self.exposure;
         if exposure.current.insert(log, topic.to_owned()).is_some() {

@@ -22,8 +22,8 @@ pub fn syncs_every_record(history: &History, topic: &str) -> bool {
     !is_altered && history.topic(topic).and_then(|it| it.setting("flush.messages")) == Some("1")
 }
 
-/// The first of `brokers` that has written the record with this number to its log, and not synced
-/// it. A log in the `missing` directory is not the broker's replica.
+/// Finds one of `brokers` that has appended record `number` to its log but not synced it. Ignores
+/// logs in the unavailable log directory `missing`.
 pub fn find_unsynced(
     brokers: &[BrokerId],
     partition: &Partition,

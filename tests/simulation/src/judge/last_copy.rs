@@ -17,7 +17,7 @@ use crate::client::{BATCH_BYTES_MAX, decode};
 use crate::cluster::Cluster;
 use crate::history::History;
 
-/// The offset and the number of a record.
+/// A committed record's offset, and the unique number that its producer gave it.
 type Committed = (i64, u64);
 
 /// Reports a committed record that is on no disk. This replaces any earlier violation, which is
@@ -48,8 +48,8 @@ pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Ev
     }
 }
 
-/// Stops requiring the records that a fault has just destroyed. Call it before any broker runs
-/// again.
+/// Exempts the records that a fault has just erased from every disk from the last-copy check. Call
+/// it before any broker runs again.
 pub fn excuse_destroyed(cluster: &Cluster, evidence: &mut Evidence) {
     for ((topic, _), log) in &mut evidence.logs {
         let destroyed = on_no_disk(cluster, *topic, log, log.formerly_committed.clone());

@@ -39,15 +39,14 @@ use evidence::Log;
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// A one-word category.
+    /// The kind of violation as one word, such as `lost`.
     pub kind: &'static str,
     /// The affected partition or topic.
     pub subject: String,
     pub what: String,
 }
 
-/// How a topic's records may disappear in this history, apart from DeleteRecords and deleting the
-/// topic.
+/// Whether retention or compaction may remove a topic's records during this run.
 #[derive(Clone, Copy, Debug, Default)]
 struct Policy {
     expires: bool,

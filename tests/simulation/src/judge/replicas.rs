@@ -65,8 +65,8 @@ pub fn check_replicas(
             }
             false => *start,
         };
-        // Skip offsets below DeleteRecords if the leader may come from a backup or an unclean
-        // election: it may still have records that its followers removed.
+        // Skip the offsets that DeleteRecords removed if the leader may have a restored disk or was
+        // elected uncleanly: unlike its followers, it may still have those records.
         let is_outdated = evidence.outdated_disk || evidence.exposure.was_exposed((*topic, *index));
         let first = if is_outdated { first.max(evidence.trimmed_to(log)) } else { first };
         let shared = |batches: &Batches| -> Batches {
@@ -133,8 +133,9 @@ pub fn check_compacted(
             check_keys(log, &found, &reader, trimmed_to.max(checked_from), evidence);
             values.push((id_of(node), values_of(&found)));
         }
-        // After data loss, a follower may have compacted away a value whose successor is gone.
-        // Also, each replica deletes the segments below the log start offset independently.
+        // Do not compare replicas after data loss: a follower may have compacted away a value whose
+        // replacement was then lost. Nor after DeleteRecords: each replica deletes its old segments
+        // independently.
         let is_comparable = !evidence.exposure.was_exposed((*topic, *index)) && trimmed_to == 0;
         let different = values.windows(2).find(|pair| pair[0].1 != pair[1].1);
         if let Some([(one, ours), (other, theirs)]) = different.filter(|_| is_comparable) {

@@ -10,7 +10,8 @@ use crate::cluster::{Cluster, id_of};
 use crate::history::History;
 use crate::kernel::{SECOND, Time};
 
-/// The size of each replica that was being added since the last fault, by broker.
+/// The size in bytes of each replica that reassignments have been adding since the last fault, by
+/// destination broker.
 #[derive(Default)]
 pub struct ThrottledCopies(BTreeMap<i32, BTreeMap<TopicPartition, u64>>);
 

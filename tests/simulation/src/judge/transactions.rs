@@ -18,8 +18,8 @@ use crate::kernel::Time;
 /// Topic id and partition.
 pub type LogId = (Uuid, i32);
 
-/// The `lab_history` checks that stay valid although their input omits non-transactional writes and
-/// the records that compaction has removed.
+/// The anomaly kinds to report from the `lab_history` checker. Its other checks are invalid here,
+/// because its input omits non-transactional writes and compacted records.
 const LAB_FINDINGS: [&str; 6] = [
     "aborted_read",
     "precommitted_read",
@@ -39,11 +39,12 @@ pub struct Transactions {
     pub stable_offsets: Vec<(LogId, i64, Range<Time>)>,
     /// The transactional id that each producer id belongs to.
     pub producer_ids: BTreeMap<i64, String>,
-    /// The first topic id of each internal topic that a transaction depended on.
+    /// The original topic id of each internal topic that transactions used, to detect its
+    /// recreation.
     pub state_topics: BTreeMap<&'static str, Uuid>,
-    /// Whether transaction state was lost: after metadata loss, one of `state_topics` was recreated
-    /// or the offsets topic missed markers, or the operator had to replace the log of an outdated
-    /// `__transaction_state` leader.
+    /// Whether the coordinators' transaction state was lost. Metadata loss causes this if an
+    /// internal topic is recreated or `__consumer_offsets` misses markers. So does replacing the
+    /// log of an outdated `__transaction_state` leader.
     pub state_lost: bool,
     /// Topics whose name was reused while they were missing from the metadata.
     pub displaced_topics: BTreeSet<Uuid>,
@@ -79,7 +80,7 @@ pub struct Read {
     pub broker: i32,
     pub at: Time,
     pub offsets: Range<i64>,
-    /// Record numbers by offset.
+    /// Maps each offset that was read to its record's unique number.
     pub records: BTreeMap<i64, u64>,
     /// The offsets from the last stable offset to the high watermark. `None` for
     /// `read_uncommitted`.
@@ -116,8 +117,8 @@ impl Transactions {
         self.all.iter().flat_map(|it| &it.writes).map(|it| it.log).collect()
     }
 
-    /// Whether the operator may have to abort transactions in a topic, whatever their outcome
-    /// elsewhere.
+    /// Whether `topic` may have missed transaction markers. The operator then has to abort its
+    /// hanging transactions, even those that committed in other topics.
     pub fn may_lack_markers(&self, topic: Uuid) -> bool {
         self.state_lost || self.displaced_topics.contains(&topic)
     }

@@ -14,8 +14,8 @@ pub enum Access {
 pub struct AccessChange {
     pub attempts: u32,
     access: Access,
-    /// Whether the change preceded every fault and the backup, and so survives any metadata
-    /// recovery.
+    /// Whether the access change was made before any fault or metadata backup, so that it must
+    /// survive a recovery from any copy of the metadata.
     is_in_every_copy: bool,
 }
 

@@ -21,8 +21,8 @@ pub(super) struct Request {
 }
 
 impl ConnectionDelay {
-    /// The delayed arrival time of `request` or its response, if it matches. `earliest` is the time
-    /// without this delay.
+    /// Returns the delayed arrival time of `request` or its response, or `None` if this delay does
+    /// not apply. `earliest` is the undelayed arrival time.
     pub(super) fn hold(&mut self, request: &Request, earliest: Time) -> Option<Time> {
         let matches = self.api_key == request.api_key
             && self.server.is_none_or(|it| it == request.server)

@@ -19,8 +19,8 @@ use super::{Errno, Kernel, NodeId, Random, Running, Time};
 /// The active faults of a node's disk. They persist across process restarts.
 #[derive(Clone, Debug, Default)]
 pub struct DiskFaults {
-    /// The bytes by which files may still grow before writes fail with ENOSPC. Only the history
-    /// raises this limit; deleting files does not.
+    /// The bytes by which files may still grow before writes fail with ENOSPC. Only the fault
+    /// schedule raises this limit; deleting files does not.
     pub room: Option<u64>,
     /// Writes and directory operations fail with EIO and have no effect.
     pub fails_writes: bool,
@@ -55,13 +55,13 @@ struct Unsynced {
     node: NodeId,
     /// Orders files by their first write, because inode numbers differ between runs of a history.
     number: u64,
-    /// A separate descriptor, which stays valid if the file is renamed.
+    /// The simulator's own descriptor for the file, which stays valid if the file is renamed.
     file: OwnedFd,
     /// The file's unsynced changes, oldest first.
     changes: Vec<Change>,
 }
 
-/// What a write or a truncation replaced.
+/// The undo record of one unsynced write or truncation.
 struct Change {
     position: u64,
     before: Vec<u8>,
@@ -198,7 +198,7 @@ impl Disk {
         })
     }
 
-    /// Records the `length` bytes at `position` before they change.
+    /// Saves the `length` bytes at `position` before a write, so that a power failure can undo it.
     fn changes(
         &mut self,
         node: NodeId,
@@ -222,7 +222,7 @@ impl Disk {
         unsynced.changes.push(Change { position, before, length_before: stat.length });
     }
 
-    /// Undoes the unsynced changes from a random one onward.
+    /// Discards a random suffix of each file's unsynced writes on `node`. Returns the bytes lost.
     fn lose_contents(&mut self, node: NodeId, random: &mut Random) -> u64 {
         let files = self.unsynced.extract_if(.., |_, file| file.node == node);
         let mut files: Vec<Unsynced> = files.map(|(_, file)| file).collect();

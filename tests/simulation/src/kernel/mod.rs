@@ -67,14 +67,14 @@ pub struct Kernel {
     counter: u64,
 }
 
-/// Whose code makes the system calls.
+/// The kind of code that is currently running, which determines how its system calls are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Running {
-    /// The test harness, between the turns of processes. Its file operations are durable and never
-    /// fail.
+    /// The test harness is running, not a simulated process. Its file operations are durable and
+    /// never fail.
     History,
     Process,
-    /// The destructors of a process that was killed: they must not change its disk.
+    /// A killed process is being dropped. Its destructors must not change its disk.
     Remains,
 }
 
@@ -88,7 +88,7 @@ pub struct Node {
     pub power_losses: u64,
     /// The skew of the node's wall clock, in nanoseconds.
     pub wall_ahead: i64,
-    /// Wakes the runtime's main future, which ends the process's turn.
+    /// Wakes the runtime's main future, which returns control from this process to the scheduler.
     pub scheduler: Option<Waker>,
     /// Set when the process blocks, so that the scheduler runs another one.
     pub idle: bool,
@@ -156,7 +156,8 @@ impl Kernel {
         self.current = node;
     }
 
-    /// Discards the files that were kept to undo removals. Called at the end of a history.
+    /// Frees the deleted files that were kept so that a power failure could restore them. Called at
+    /// the end of a simulation run.
     pub fn forget_removed(&mut self) {
         self.disk.names.clear();
     }

@@ -151,7 +151,8 @@ impl Names {
         changes.into_iter().flatten().for_each(Change::last);
     }
 
-    /// Undoes the unsynced changes, back to a random one.
+    /// Simulates a power failure on `node`: undoes a random suffix of each directory's unsynced
+    /// changes.
     pub(super) fn lose(&mut self, node: NodeId, random: &mut Random) {
         let directories = self.directories.extract_if(.., |_, it| it.node == node);
         let mut directories: Vec<Directory> = directories.map(|(_, it)| it).collect();
@@ -185,7 +186,7 @@ impl Names {
         })
     }
 
-    /// Discards the undo state at the end of a history.
+    /// Discards the saved directory changes and removed files at the end of a simulation run.
     pub(super) fn clear(&mut self) {
         self.directories.clear();
         if let Some(attic) = self.attic.take() {

@@ -33,7 +33,7 @@ struct Socket {
     peer: Option<SocketId>,
     /// The connections that wait to be accepted, if this is a listener.
     backlog: Option<VecDeque<SocketId>>,
-    /// The token under which it is registered with epoll.
+    /// The token under which this socket is registered with epoll.
     token: Option<u64>,
     inbox: VecDeque<u8>,
     ended: bool,

@@ -224,7 +224,8 @@ fn nothing_is_missing_within_what_arrives_of_a_machine_that_lost_its_power() {
         run_for(&mut world, 20 * MILLISECOND);
         world.cut(0, 1);
         run_for(&mut world, 20 * MILLISECOND);
-        // The last packet may still be in flight toward the network partition.
+        // Cut the sender's power while its last packet may still be in flight on the partitioned
+        // link.
         world.cut_power(0);
         run_for(&mut world, 20 * MILLISECOND);
         world.heal();

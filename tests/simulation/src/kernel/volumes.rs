@@ -20,7 +20,7 @@ pub struct Volume {
     pub was_limited: bool,
     /// Whether every modification in the log directory fails with EIO.
     pub has_failed: bool,
-    /// Since when appends to its logs have failed for lack of space.
+    /// The time since which appends in this log directory have been failing for lack of space.
     pub full_since: Option<Time>,
 }
 
@@ -33,7 +33,7 @@ pub enum Activity {
     Move,
 }
 
-/// A power cut that waits for a broker to start an activity.
+/// A pending power cut that fires after a broker starts an [`Activity`], such as a segment roll.
 #[derive(Clone, Copy)]
 pub struct PowerCutTrigger {
     /// The broker activity to wait for. `None` once it has started.
@@ -58,8 +58,8 @@ impl Kernel {
         })
     }
 
-    /// Checks a change to a file or directory that grows it by `growth`. Returns how much of that
-    /// growth fits.
+    /// Applies a log directory's faults to a write that adds `growth` bytes. Returns how many of
+    /// them fit, or EIO if the directory has failed.
     pub(super) fn change_volume(
         &mut self,
         file: BorrowedFd<'_>,
@@ -87,8 +87,8 @@ impl Kernel {
         self.disk.triggers[node] = trigger;
     }
 
-    /// Starts the trigger's countdown if the name of a new file or directory shows that its
-    /// activity has begun.
+    /// Starts the countdown to a pending power cut if the new file's name shows that the awaited
+    /// activity, such as a segment roll, has begun.
     pub(super) fn created(&mut self, name: &str) {
         let activity = match name {
             _ if name.ends_with(".log") && name != "00000000000000000000.log" => Activity::Roll,

@@ -106,8 +106,8 @@ struct Store {
     leader: u8,
     /// While this store is a target: the source position that its leader has copied.
     copied: Position,
-    /// The newest image that any leader of this target has confirmed. A confirmation may arrive
-    /// arbitrarily late, even from a deposed leader.
+    /// The newest metadata image that this store, as a switch's target, has confirmed copying. A
+    /// confirmation may arrive arbitrarily late, even from a deposed leader.
     confirmed: u8,
 }
 
@@ -115,7 +115,7 @@ struct Store {
 enum Life {
     Up,
     Down,
-    /// Permanently failed.
+    /// The controller has crashed and never restarts.
     Gone,
 }
 
@@ -124,7 +124,7 @@ enum Life {
 enum Act {
     Standby,
     Serving,
-    /// A change has been sent to the store.
+    /// The controller has sent a metadata change to the store, and awaits the result.
     Changing,
     Frozen,
     /// The record that commits the switch has been sent to the store.
@@ -146,8 +146,8 @@ struct Controller {
     term: u8,
     image: u8,
     next: u8,
-    /// The progress of the mutant that sets its watch after reading. 0: must read, 1: has read, 2:
-    /// watches.
+    /// Used only when `Rules::watch_first` is off. 0: the controller has yet to read the mode
+    /// record, 1: it has read the record, 2: it has set its watch.
     watch: u8,
 }
 
@@ -156,7 +156,7 @@ pub(crate) struct World {
     stores: [Store; STORES],
     controllers: [Controller; CONTROLLERS],
     brokers: [Position; BROKERS],
-    /// The newest change that any store accepted, ever.
+    /// The position of the newest metadata change that any store has ever accepted.
     truth: Position,
     /// Raft groups that have been planned so far.
     groups: u8,
@@ -186,12 +186,12 @@ struct Bounds {
     aborts: u8,
     /// The ensemble may be shut down after a switch to raft.
     ensemble_goes: bool,
-    /// The ensemble may be lost around the commit point. An operator promotes the target with
-    /// `janus mode recover`, and the ensemble may still return.
+    /// Whether ZooKeeper may be lost just as a switch to raft commits. An operator then activates
+    /// the raft store with `janus mode recover`, and ZooKeeper may still return.
     recovery: bool,
     /// Start in raft mode, with an ensemble restored from a backup that predates the switch.
     old_ensemble: bool,
-    /// As one of the faults, a target that does not serve yet may come back empty or older.
+    /// Whether a fault may wipe or roll back a switch's target store before it becomes active.
     target_forgets: bool,
 }
 
@@ -199,38 +199,41 @@ struct Bounds {
 /// individual ones.
 #[derive(Clone, Copy)]
 struct Rules {
-    /// Before it serves, the target is compared with the source's final state, and gets the delta.
+    /// Before the target store becomes active, it copies any changes that it still lacks from the
+    /// source.
     finish_compares: bool,
-    /// Copied metadata is stored with its source position, so that a new leader of the target knows
-    /// it.
+    /// The target store persists how far it has copied the source, so that its next leader knows
+    /// too.
     copy_keeps_position: bool,
     /// A controller records the target store on its disk before opening it.
     hint_names_target: bool,
-    /// The source stays open until the target serves.
+    /// Controllers keep the old metadata store open until the switch's target store is active.
     source_stays_open: bool,
     /// Stores reject changes under a generation older than their `ModeRecord`.
     changes_check_generation: bool,
-    /// Stores reject an older generation's request to become a target or to serve.
+    /// A store rejects a request to become a switch's target or the active store if the request's
+    /// generation is older than its own.
     copies_check_generation: bool,
     /// A switch is committed by a record in the source store that names its successor.
     names_successor: bool,
     /// A switch is committed only after the target store has confirmed the metadata image.
     confirm: bool,
-    /// A confirmation identifies its target store.
+    /// When a target store confirms that it has copied the metadata, the message names that store.
     confirmation_names_target: bool,
-    /// A switch cannot be aborted while the outcome of the commit point is unknown.
+    /// A switch cannot be aborted while the write that commits it has an unknown outcome.
     abort_waits: bool,
-    /// After an unknown outcome the store is loaded before anything else is sent.
+    /// After a commit with an unknown outcome, a controller reloads the store before it writes
+    /// again.
     unknown_reloads: bool,
     /// A store's leader becomes active only if the store's own `ModeRecord` names it as serving.
     mode_names_store: bool,
-    /// A controller serves no store whose `ModeRecord` is older than the generation on its own
-    /// disk.
+    /// A controller does not become active on a store whose generation is older than the one
+    /// recorded on the controller's disk.
     hint_outranks_store: bool,
     /// `janus mode recover` raises the generation on every controller's disk before the target
     /// serves.
     recovery_tells_all: bool,
-    /// Watches are set before reading.
+    /// Controllers set their watch on the mode record before they read it.
     watch_first: bool,
     /// Brokers reject metadata that is older than their own.
     brokers_compare: bool,

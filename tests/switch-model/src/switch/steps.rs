@@ -120,7 +120,8 @@ impl Switch {
                 "{c} has waited long enough and decides again",
                 changed(Act::Serving),
             );
-            // A confirmation from any store may arrive now, however old it is.
+            // Consider every store's confirmation that it copied the metadata: even an old one may
+            // arrive now.
             let known =
                 ModeRecord { generation: it.generation, serves: home, next: it.next }.record();
             let confirmed = world.stores.iter().zip(0..).any(|(store, s)| {
@@ -196,7 +197,8 @@ impl Switch {
             }
         }
 
-        // Step 6: the source's record names this store as serving.
+        // Step 6: take over once the source store's mode record names this target as the active
+        // store.
         let source = world.stores[it.home as usize];
         let record = source.mode;
         let stored = store.mode.stored().filter(|_| rules.copies_check_generation);
@@ -305,7 +307,8 @@ impl Switch {
                 (true, true) => it.hint().serves(store.mode.stored().as_ref()),
                 (true, false) => store.mode.serves == s,
             };
-            // A mutant that trusts any store treats the switch's target as the serving store.
+            // With either rule disabled, a controller may become active on any store that it leads,
+            // including a switch's target.
             let at_home = s == it.home || !rules.mode_names_store || !rules.hint_outranks_store;
             let idle = it.act == Act::Standby || it.home != s;
             if store.leader == c && at_home && serves && idle && world.available(s) {
@@ -321,8 +324,8 @@ impl Switch {
         }
     }
 
-    /// Loses the ensemble while the commit point's record is in flight or after it is committed,
-    /// and recovers from the target.
+    /// The steps that lose ZooKeeper during or after the commit of a switch to raft, and that
+    /// recover the metadata from the raft store.
     pub(super) fn recover(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
         let mut take = |kind, text, next| take(kind, Step { text, controller: 0, store: 1 }, next);
         let [ensemble, copy, _] = world.stores;

@@ -151,7 +151,8 @@ fn soak_everything_survives_a_recovery_and_an_import() {
     });
 }
 
-/// The znodes of ACLs and entities, with ACLs sorted and random keys replaced by their lengths.
+/// Reads the ACL, user and quota znodes in a comparable form: ACLs are sorted, and random SCRAM
+/// values are replaced by their lengths.
 fn access_znodes(ensemble: &Ensemble) -> BTreeMap<String, Value> {
     let roots = [
         "/kafka-acl/",

@@ -75,7 +75,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         for target in ["kill all", "down --wipe --yes"] {
-            // The servers may have stopped already, or never started.
+            // Ignore errors: the servers may have stopped already, or never started.
             let _ = self.command(target).output();
         }
     }

@@ -1,4 +1,5 @@
-//! Changes the settings, disks, controllers and mode of a deployment, as its guide describes.
+//! Tests changing a deployment's settings, disks, controllers and mode with the documented
+//! commands.
 
 use std::fs;
 
@@ -64,7 +65,7 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
                     .filter(|it| it.contains(advice))
             });
         }
-        // systemd reports the process id 0 for a unit that has exited.
+        // Make the fake `systemctl` report pid 0, as systemd does for a unit that has exited.
         let error =
             machines.shell(1, "echo 'echo 0' >>/usr/local/bin/systemctl; ./start").run().failure(1);
         assert!(error.contains("exited after its start"), "{error}");

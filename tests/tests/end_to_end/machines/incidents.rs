@@ -137,7 +137,7 @@ impl<'a> Operator<'a> {
     /// Runs `script` while the brokers are down.
     fn restart_brokers(&self, script: &str) {
         for number in ALL {
-            // A broker writes its copy of the metadata in the background.
+            // Wait for the broker's metadata checkpoint, which is written in the background.
             let copy =
                 self.machines.root(*number).join("var/lib/janus/broker/janus-metadata-checkpoint");
             eventually("the broker has saved the metadata", || {
@@ -229,8 +229,8 @@ fn soak_lost_disk_lost_password_and_lost_machines() {
     with_operator(Mode::Raft, "soak_lost_disk_lost_password_and_lost_machines", |operator| {
         operator.lose(&[2], BROKER);
         let mut lost_disk = steps(RECOVERY, "Lost disk");
-        // Skip to step 6 of the runbook, as step 3 directs when the disk had no last in-sync
-        // replica.
+        // Skip steps 3 to 5 of the "Lost disk" runbook: they are needed only if the disk held a
+        // partition's last in-sync replica.
         lost_disk.drain(2..5);
         operator.follow(&lost_disk, &[&[2], ALL]);
         operator.verify();

@@ -36,7 +36,7 @@ impl Operator<'_> {
         self.restart(self.new, &BROKERS[..2]);
         self.assert_blocked_by("broker 3");
         self.restart(self.new, &CONTROLLERS[..1]);
-        // Each release is the active controller once, and starts one switch.
+        // Make a new and then an old controller active, and let each start one mode switch.
         for controller in [101, 102] {
             self.elect(controller);
             self.administer(self.new);

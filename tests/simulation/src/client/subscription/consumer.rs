@@ -18,8 +18,8 @@ impl Subscriber<'_> {
     pub(super) async fn consumer_heartbeat(&mut self) -> Result<(), Failure> {
         let (epoch, before) = (self.epoch, self.owned.clone());
         self.exchange_heartbeat().await?;
-        // Remember what is acknowledged now: the second response may revoke more partitions, which
-        // the member owns until it has acknowledged that too.
+        // Save the assignment that the next heartbeat acknowledges. Its response may revoke more
+        // partitions, but the member owns those until a later heartbeat.
         let acknowledged = self.owned.clone();
         if acknowledged != before {
             self.exchange_heartbeat().await?;

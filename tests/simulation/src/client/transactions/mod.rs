@@ -181,8 +181,8 @@ impl Producer<'_> {
         if self.random.below(2) == 0
             && self.retry("bump its epoch", Retries::Unlimited, bump).await.is_ok()
         {
-            // Count this as a new producer instance: even a fenced producer recreates an expired
-            // transactional id.
+            // Count a changed producer id as a new producer instance: once the transactional id has
+            // expired, even a fenced producer can recreate it.
             if self.session.id != id && self.client.history.has_expirations() {
                 self.begin_instance(started);
             }
@@ -191,7 +191,8 @@ impl Producer<'_> {
         self.restart().await
     }
 
-    /// Continues as a new instance, which fences all earlier ones.
+    /// Simulates a producer restart with a fresh InitProducerId, which fences all earlier
+    /// instances.
     async fn restart(&mut self) -> Result<(), Failure> {
         let started = now();
         let init = async |it: &mut Self| it.init_producer_id(-1, -1).await;

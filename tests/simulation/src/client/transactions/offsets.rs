@@ -106,8 +106,8 @@ impl Client {
         self.depends_on(OFFSETS_TOPIC);
         let (offset, mut evidence) = (fetched.committed_offset, self.evidence.borrow_mut());
         if evidence.unverified_disk {
-            // Discard the response and retry: the coordinator may run on a restored disk, for which
-            // the runbook stops applications.
+            // Discard the offset and retry: the coordinator may be running on a stale disk, and the
+            // recovery runbook requires applications to pause in that case.
             return Err(Failure::Refused(ErrorCode::UnstableOffsetCommit));
         }
         let writer = fetched.metadata.and_then(|it| it.parse::<usize>().ok());

@@ -56,7 +56,8 @@ impl Client {
         }
     }
 
-    /// Records the id of the internal topic whose state a coordinator has just served.
+    /// Records the current id of a coordinator's internal topic, to detect later that it was
+    /// recreated.
     pub(super) fn depends_on(&self, topic: &'static str) {
         let id = self.topic_id(topic).unwrap_or_default();
         if !id.is_nil() || self.evidence.borrow().metadata_lost {
