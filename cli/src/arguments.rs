@@ -152,7 +152,7 @@ impl Arguments {
     pub(crate) async fn run(self) -> Result<()> {
         let common = &self.common;
         match self.command {
-            // These commands need no credentials, or load their own.
+            // Load no credentials here for the commands below, which need none or load their own.
             Command::Up(_)
             | Command::Down(_)
             | Command::Format(_)

@@ -61,7 +61,7 @@ async fn run(build: Build) -> ExitCode {
     {
         Ok(arguments) => arguments,
         Err(error) => {
-            // A closed stream leaves nowhere to report the failure.
+            // Ignore a failure to print: with the stream closed, there is nowhere to report it.
             let _ = error.print();
             return match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,

@@ -210,7 +210,7 @@ pub(crate) fn confirm(question: &str) -> Result<()> {
 
 /// Writes lines to stderr, even with `--quiet`.
 pub(crate) fn print_stderr(text: &str) {
-    // A closed stderr leaves nowhere to report the failure.
+    // Ignore a write error: with stderr closed, there is nowhere to report it.
     let _ = writeln!(io::stderr(), "{}", escape_lines(text));
 }
 

@@ -96,8 +96,8 @@ impl ControllerStores {
         hint
     }
 
-    /// The users of `janus format --add-scram`. Fails if the first store of the cluster would
-    /// reject them.
+    /// Reads the users created by `janus format --add-scram`. Fails if there are any, the cluster
+    /// starts in ZooKeeper mode, and the settings forbid storing credentials in ZooKeeper.
     pub fn initial_users(&self, hint: &Hint) -> Result<Vec<InitialUser>, Failure> {
         let users = initial_users::read(&self.directory.path).map_err(Failure::configuration)?;
         let starts_in_zookeeper =
@@ -135,7 +135,8 @@ impl ControllerStores {
         Store::Raft { group: Uuid::nil(), voters }
     }
 
-    /// Opens a store that will serve in `generation`.
+    /// Opens a raft or ZooKeeper metadata store. `generation` numbers the cluster's successive
+    /// stores, and increases with every mode switch or recovery.
     pub async fn open_store(
         &self,
         store: &Store,
@@ -200,8 +201,8 @@ impl ControllerStores {
         if group.is_nil() { first } else { first.with_file_name(format!("metadata-{group}")) }
     }
 
-    /// Retires the directories of raft groups from before the last switch. The original group is
-    /// kept, because it belongs to the configured quorum.
+    /// Deletes or renames the log directories of raft groups that the cluster no longer uses. The
+    /// cluster's first group is kept, because it belongs to the configured quorum.
     pub fn remove_left_groups(&self, opening: Uuid) {
         let Ok(hint) = self.hint() else { return };
         let stores = [Some(hint.home), hint.target];
@@ -260,9 +261,9 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Updates the marker files that prove that a raft log was copied, based on the change from the
-/// stored hint to `hint`. A completed switch adds one, because its target serves only once the copy
-/// is verified. A recovery removes all, because the copies are lost.
+/// Updates the `.copied` marker files, which show that an old raft log is safe to delete. If `hint`
+/// completes a mode switch, the log just left gets a marker, since the new store has a verified
+/// copy. If `hint` records a recovery, all markers are removed, since the copies are lost.
 fn update_proofs(directory: &Path, hint: &Hint) -> io::Result<()> {
     let stored = fs::read(directory.join(FILE)).ok();
     let stored = stored.and_then(|bytes| serde_json::from_slice::<HintFile>(&bytes).ok());

@@ -84,8 +84,9 @@ pub fn allows_credentials(settings: &Settings) -> bool {
         || settings.get(setting!("janus.zookeeper.allow.unprotected.credentials"))
 }
 
-/// The kinds of Kafka metadata to adopt from ZooKeeper. ACLs, SCRAM credentials and quotas are
-/// adopted together, so ignoring one, or pinning a feature level that lacks them, rules out all.
+/// Returns which of Kafka's ACLs, SCRAM credentials and quotas to import from ZooKeeper. They are
+/// imported together, so the result is empty if the settings ignore any of them, or if the pinned
+/// feature level is too low.
 fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<&'static str> {
     let mut kinds = vec!["acls", "scram-credentials", "quotas"];
     let is_ignored = settings
@@ -104,8 +105,9 @@ fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<
 pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
     const ATTEMPTS: u64 = 5;
     for attempt in 1..=ATTEMPTS {
-        // Wait before the first attempt too, so that brokers get newer metadata than the old
-        // ensemble holds. A recovery then does not choose the copy without credentials.
+        // Sleep before the first attempt too, so that brokers get newer metadata than the old
+        // ensemble has. A later recovery then prefers their metadata, which still has the
+        // credentials.
         tokio::time::sleep(Duration::from_secs(2 * attempt)).await;
         match metadata_zookeeper::remove_credentials(config).await {
             Ok(0) => return,

@@ -32,7 +32,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of random command sequences to test. Each runs `STEPS` steps between two switches.
 const HISTORIES: usize = 4;
 const STEPS: usize = 150;
-/// The stores are compared after this many steps.
+/// How many random steps run between two comparisons of the metadata stores.
 const READ_EVERY: usize = 10;
 
 /// A store in which this test is the elected leader.

@@ -183,7 +183,7 @@ async fn acknowledged_changes_survive_controller_kills() {
     broker.submit(create_topic("third", vec![1])).await.unwrap();
     broker.until(|image| has_topics(image, &["first", "second", "third"])).await;
 
-    // All are killed at once.
+    // Kill all controllers at once.
     cluster.start(next);
     (0..3).for_each(|index| cluster.kill(index));
     (0..3).for_each(|index| cluster.start(index));

@@ -18,7 +18,7 @@ pub struct Resource {
     broker: Option<i32>,
 }
 
-/// A change of one key.
+/// A change to one config key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     Set(String, String),
@@ -43,7 +43,7 @@ impl Resource {
         Self { kind: 32, name: name.to_owned(), broker: None }
     }
 
-    /// The same resource, for a request that any broker may receive.
+    /// Returns this config resource without its target broker, so that any broker may serve it.
     pub(crate) fn through_any_broker(self) -> Self {
         Self { broker: None, ..self }
     }
@@ -80,7 +80,7 @@ pub fn nearest_key<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<&'sta
 }
 
 impl Change {
-    /// The key that it changes.
+    /// The config key that this change applies to.
     pub fn key(&self) -> &str {
         let (Self::Set(key, _) | Self::Unset(key)) = self;
         key
@@ -108,7 +108,8 @@ impl Client {
     /// Changes individual keys atomically.
     pub async fn alter_configs(&mut self, resource: &Resource, changes: &[Change]) -> Result<()> {
         let is_mistyped = |change: &&Change| {
-            // Check this on the client, because brokers accept unknown keys as plugin configs.
+            // Reject unknown broker configs here, because brokers would accept them as plugin
+            // configs.
             resource.kind == 4
                 && matches!(change, Change::Set(..))
                 && config::known_key(change.key()).is_none()

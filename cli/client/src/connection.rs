@@ -97,7 +97,7 @@ impl Connection {
                 Err(_) => {}
             }
         }
-        // The error of a server that responded is the most useful one.
+        // Prefer the error of an address that responded, because it is the most informative.
         let error =
             errors.into_iter().max_by_key(|it| !matches!(it, ClientError::Unreachable { .. }));
         let source = io::ErrorKind::AddrNotAvailable.into();
@@ -168,10 +168,11 @@ impl Connection {
         self.versions.contains_key(&kafka::ApiKey::JanusStrays.code())
     }
 
-    /// The address of the broker to ask instead, if this broker's `metadata` may be stale.
+    /// Returns the address of another broker to ask, if this broker's `metadata` may be stale.
     ///
-    /// A Janus broker names itself as the controller while it holds its lease. Without the lease,
-    /// it names another broker. This is detected only at an address that the broker advertises.
+    /// A Janus broker reports its own ID as `controller_id` while its lease from the controller is
+    /// valid, and another broker's ID otherwise. The check works only if this connection uses the
+    /// broker's advertised address.
     pub fn redirect(&self, metadata: &MetadataResponse) -> Option<String> {
         let mut brokers =
             metadata.brokers.iter().map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));

@@ -9,10 +9,10 @@ use crate::wait::{Wait, WaitPolicy};
 use crate::words::plural;
 use crate::{Client, PartitionName};
 
-/// How long after the last progress the sizes are checked. A check lists all replicas of the
-/// lagging brokers.
+/// How long to wait, after replicas have made progress, before measuring their log sizes again.
+/// Each measurement lists all replicas of the lagging brokers.
 const SIZES_INTERVAL: Duration = Duration::from_secs(2);
-/// The pause after a check that found no progress.
+/// The delay before measuring the lagging replicas again, if their logs have not grown.
 const SIZES_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The brokers that are still catching up, by partition.
@@ -67,7 +67,7 @@ async fn size(client: &Client, behind: &Behind) -> u64 {
     total
 }
 
-/// Which partition is waited for, and on which brokers.
+/// Describes a lagging partition and the brokers that are catching up, for a progress message.
 fn describe(behind: &Behind) -> String {
     let Some(((topic, partition), brokers)) = behind.first_key_value() else {
         return String::new();

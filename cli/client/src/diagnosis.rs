@@ -190,7 +190,7 @@ mod tests {
         // "billing".hashCode() is -109829509, "a".hashCode() is 97 in Java.
         assert_eq!(partition_of("billing", 50), 9);
         assert_eq!(partition_of("a", 50), 47);
-        // Its hashCode is `i32::MIN`.
+        // Java's `hashCode` of this string is `i32::MIN`, which has no absolute value.
         assert_eq!(partition_of("polygenelubricants", 50), 0);
     }
 }

@@ -26,7 +26,7 @@ pub struct Disks {
 }
 
 impl Disks {
-    /// Bytes of all replicas.
+    /// The total size of the broker's replicas, in bytes.
     pub fn size(&self) -> u64 {
         self.replicas.values().sum()
     }
@@ -59,7 +59,7 @@ impl Disks {
 }
 
 impl Client {
-    /// Asks all brokers concurrently, and omits those that do not respond.
+    /// Fetches every broker's disk usage concurrently. Omits brokers that do not respond.
     pub async fn disks_by_broker(&self) -> BTreeMap<i32, Disks> {
         let all: Vec<i32> = self.brokers().collect();
         self.disks_of(&all).await

@@ -24,18 +24,18 @@ pub struct Group {
     pub group: String,
     /// The group state, such as `Stable`.
     pub state: String,
-    /// `classic` or `consumer`.
+    /// The group type: `classic` or `consumer`.
     #[serde(rename = "type")]
     pub group_type: &'static str,
     /// The partition assignor.
     pub protocol: String,
-    /// The broker that coordinates it.
+    /// The broker ID of the group coordinator.
     pub coordinator: i32,
     /// The current members.
     pub members: Vec<Member>,
     /// One entry per partition that has a committed offset or is assigned to a member.
     pub offsets: Vec<PartitionOffset>,
-    /// The sum over all partitions whose lag is known.
+    /// The group's total lag, over all partitions whose lag is known.
     pub lag: i64,
 }
 
@@ -46,10 +46,10 @@ pub struct Member {
     pub id: String,
     pub client_id: String,
     pub host: String,
-    /// Its assigned partitions.
+    /// The partitions assigned to the member.
     #[serde(serialize_with = "as_names")]
     pub partitions: Vec<PartitionName>,
-    /// Its `group.instance.id`.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
     /// The member's progress toward its target assignment. `None` in a classic group.
     #[serde(flatten)]
@@ -80,7 +80,7 @@ pub struct PartitionOffset {
     pub end: Option<i64>,
     /// The records between the committed offset and the end offset.
     pub lag: Option<i64>,
-    /// The id of the member that reads it.
+    /// The ID of the group member that the partition is assigned to.
     pub member: Option<String>,
 }
 
@@ -403,7 +403,7 @@ fn narrow(metadata: &mut MetadataResponse, name: &str, partition: Option<i32>) -
     Ok(())
 }
 
-/// Offsets of all partitions, or the first error.
+/// Unwraps the ListOffsets result of each partition. Fails if any partition has an error.
 fn known(offsets: Offsets) -> Result<GroupOffsets> {
     let each = offsets.into_iter().map(|((topic, partition), offset)| match offset {
         Ok(offset) => Ok(((topic, partition), offset)),

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::{Client, Offsets, PartitionName};
 
-/// The largest lag from which transaction markers are subtracted.
+/// Transaction markers are subtracted from a partition's lag only if the lag is at most this.
 const MARKERS_MAX: i64 = 16;
 /// The fetch size that holds `MARKERS_MAX` transaction markers.
 const PARTITION_BYTES: i32 = 1_500;
@@ -70,8 +70,8 @@ pub fn request(backlogs: &[Backlog]) -> FetchRequest {
 }
 
 impl Client {
-    /// The number of markers in each small backlog. Partitions that this client cannot read count
-    /// none.
+    /// Counts the transaction markers after the committed offset of each partition with a small
+    /// lag. A partition that this client cannot read counts as having none.
     pub(crate) async fn markers_in_backlogs(
         &mut self,
         metadata: &MetadataResponse,

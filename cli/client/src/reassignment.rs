@@ -52,9 +52,9 @@ pub struct MoveProgress {
 /// The result of preferred leader elections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Elections {
-    /// Partitions that got another leader.
+    /// The number of partitions whose leader changed.
     pub elected: usize,
-    /// Why the other elections failed, such as a preferred leader that is down.
+    /// The errors of the failed elections, such as a preferred leader that is down.
     pub refused: Vec<String>,
 }
 
@@ -223,8 +223,9 @@ impl Client {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             self.verify_arrival(some).await?;
-            // This also removes the throttles of an interrupted command. Without `throttle`, ignore
-            // errors: a user who cannot describe configs has set none.
+            // Remove throttles even without `throttle`, because an interrupted command may have
+            // left some. Ignore errors in that case: a user who cannot describe configs cannot have
+            // set a throttle.
             was_throttled |= match self.unthrottle(&names).await {
                 Err(_) if throttle.is_none() => false,
                 listed => listed? || throttle.is_some(),

@@ -12,13 +12,13 @@ use kafka::messages::{
 
 use crate::{ADMIN_TIMEOUT_MS, Client, check, nearest_key};
 
-/// A topic to create.
+/// The name, partition count, replication factor and configs of a topic to create.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
     pub name: String,
-    /// `None` uses the cluster's `num.partitions`.
+    /// The number of partitions. Defaults to the cluster's `num.partitions`.
     pub partitions: Option<i32>,
-    /// `None` uses the cluster's `default.replication.factor`.
+    /// The replication factor. Defaults to the cluster's `default.replication.factor`.
     pub replication_factor: Option<i16>,
     /// Settings that differ from the default.
     pub configs: Vec<(String, String)>,

@@ -25,7 +25,7 @@ const DESCRIBED_MAX: usize = 1_000;
 #[derive(Clone, Debug, Serialize)]
 pub struct Transaction {
     pub transactional_id: String,
-    /// Such as `Ongoing` or `CompleteCommit`.
+    /// The transaction state, such as `Ongoing` or `CompleteCommit`.
     pub state: String,
     pub coordinator: i32,
     pub producer_id: i64,

@@ -57,7 +57,7 @@ impl WaitPolicy {
 }
 
 impl Default for WaitPolicy {
-    /// A timeout of 30 s, without reporting.
+    /// A policy that times out after 30 s without progress, and prints no messages.
     fn default() -> Self {
         Self::new(Duration::from_secs(30), |_| {})
     }

@@ -18,7 +18,7 @@ use cluster::{KafkaOptions, KafkaRelease, Mode};
 const TURNS_DEFAULT: u32 = 3;
 const WARM_UP_DEFAULT_S: u64 = 300;
 
-/// Janus has no JIT compiler, so its warm-up is Kafka's divided by this.
+/// Kafka's warm-up time is divided by this to get that of Janus, which has no JIT compiler.
 const JANUS_WARM_UP_PART: u64 = 10;
 
 /// Benchmark Janus against Apache Kafka on this machine
@@ -102,7 +102,7 @@ pub(crate) struct Scale {
     out: Option<PathBuf>,
 }
 
-/// The other cluster.
+/// The system that Janus is benchmarked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Peer {
     /// Apache Kafka 4.3 in KRaft mode

@@ -86,7 +86,7 @@ enum EntityKind {
 #[derive(Debug, Serialize)]
 struct Setting {
     key: String,
-    /// `None` if the value is sensitive or unset.
+    /// The config's value, or `None` if it is sensitive or unset.
     value: Option<String>,
     source: &'static str,
     read_only: bool,

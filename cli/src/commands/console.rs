@@ -19,8 +19,8 @@ use crate::output::{Format, Output, print, print_exact};
 const PORT_DEFAULT: u16 = 8080;
 const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// How many rate samples `janus top` collects before it prints a snapshot. The first may cover a
-/// time before monitoring began.
+/// How many throughput samples `janus top` collects before it prints a snapshot. One is too few,
+/// because the first sample may cover a time before monitoring began.
 const RATES_MIN: usize = 2;
 /// Columns and rows of a terminal that does not report its size.
 const SCREEN_DEFAULT: (usize, usize) = (120, 1000);

@@ -197,8 +197,8 @@ impl Consume {
     }
 
     /// Reports the open transactions at which `--until-end` stops, and returns the partitions whose
-    /// start is past one. librdkafka signals the end only at exactly the last stable offset, and so
-    /// never for these.
+    /// start offset is beyond the last stable offset. These partitions never get an EOF event,
+    /// because librdkafka sends one only at exactly the last stable offset.
     async fn past_the_end(
         &self,
         common: &Common,
@@ -207,7 +207,8 @@ impl Consume {
         if !self.until_end || self.isolation == Isolation::Uncommitted {
             return Ok(BTreeSet::new());
         }
-        // A separate client, because a timeout may abandon its request.
+        // Use a separate client, because a timeout may cancel this function in the middle of a
+        // request.
         let mut client = common.client().await?;
         let metadata = self.metadata(&mut client).await?;
         // Read the high watermarks before the last stable offsets, so that new records do not look
@@ -310,7 +311,7 @@ impl Consume {
             .set("client.id", "janus")
             .set("group.id", self.group.as_ref().unwrap_or(&alone))
             .set("enable.auto.commit", self.group.is_some().to_string())
-            // Only what was printed is committed.
+            // Store offsets manually, so that only the offsets of printed records are committed.
             .set("enable.auto.offset.store", "false")
             .set("auto.offset.reset", reset)
             .set("isolation.level", isolation)
@@ -445,7 +446,8 @@ fn text(bytes: Option<&[u8]>) -> Value {
     }
 }
 
-/// Whether all assigned partitions have ended. Other members of the group may read the others.
+/// Whether this consumer has read all its assigned partitions to the end. Other partitions do not
+/// count, because other group members may read them.
 fn is_finished(consumer: &StreamConsumer<Tokens>, ended: &BTreeSet<i32>) -> Result<bool> {
     let assigned = consumer.assignment().context("cannot get the partition assignment")?;
     Ok(assigned.count() > 0 && assigned.elements().iter().all(|it| ended.contains(&it.partition())))

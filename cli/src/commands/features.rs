@@ -160,8 +160,8 @@ async fn finalize(
     Ok(common.output().say(&document, || format!("{sentence} {}", after.levels()))?)
 }
 
-/// Fails unless the servers support the same feature level as this tool. The error names outdated
-/// servers, which a controller that predates feature levels cannot do.
+/// Fails unless the servers support the same highest feature level as this tool. The check is done
+/// here because a controller that predates feature levels cannot list outdated servers.
 fn check_builds(features: &Features) -> Result<()> {
     if features.servers.iter().any(|it| it.max_level > Some(LATEST)) {
         bail!("the cluster runs a newer release than this tool; upgrade janus first");

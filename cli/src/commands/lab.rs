@@ -259,8 +259,8 @@ impl Source {
         Ok(Self { name: experiment.name, file: Some(name_or_file.to_owned()), text })
     }
 
-    /// The argument that selects this experiment. For a file it is the copy in `directory`, as the
-    /// original may change.
+    /// The `janus lab run` argument that reruns this experiment: its built-in name, or the path of
+    /// the experiment file saved in `directory`, since the original file may change.
     fn argument(&self, directory: &Path) -> Result<String> {
         match self.file {
             Some(_) => absolute(&directory.join("experiment.toml")),

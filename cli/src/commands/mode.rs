@@ -26,7 +26,8 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const NAME_ENSEMBLE: &str = "specify the ensemble with --zookeeper HOST:PORT,...";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long brokers may take to find the new active controller. Only the report waits for this.
+/// How long to wait after a mode switch for the new active controller's first response. The wait is
+/// needed only to report how long metadata changes were blocked.
 const FIRST_ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Show or switch the coordination mode of a running cluster
@@ -104,7 +105,7 @@ struct Status {
     active: Option<i32>,
     /// Connect string of the ensemble.
     zookeeper: Option<String>,
-    /// The switch that is under way.
+    /// The mode switch in progress, if any.
     switch: Option<Switch>,
     /// How long the last mode switch blocked metadata changes, if the active controller took part.
     freeze_ms: Option<i64>,
@@ -139,7 +140,7 @@ struct Plan {
 #[derive(Debug, Serialize)]
 struct Precondition {
     name: String,
-    /// `null` if the precondition is met.
+    /// Why the precondition for a mode switch is not met, or `None` if it is met.
     problem: Option<String>,
 }
 
@@ -223,8 +224,8 @@ impl ModePlanCommand {
         let controllers = Controllers::find(common).await?;
         let connect = match self.target.zookeeper {
             Some(connect) => with_warning(connect, common),
-            // Default to the current ensemble, so that the plan reports if the cluster is already
-            // in ZooKeeper mode.
+            // Without `--zookeeper`, use the cluster's current ensemble, if any. The plan can then
+            // report that the cluster is already in ZooKeeper mode.
             None if self.target.to == To::ZooKeeper => {
                 Seen::ask(&controllers).await?.hint.home.zookeeper_connect().to_owned()
             }
@@ -359,8 +360,8 @@ async fn own_ensemble(common: &Common) -> Result<String> {
 /// The DescribeMode responses of all controllers.
 pub(super) struct Seen {
     pub(super) replies: Vec<DescribeModeReply>,
-    /// Which metadata store the cluster uses, from the response with the newest generation. The
-    /// active controller's wins a tie.
+    /// Which metadata store the cluster uses, according to the controller that has seen the latest
+    /// mode switch or recovery. In a tie, the active controller's response is used.
     pub(super) hint: Hint,
     pub(super) active: Option<DescribeModeReply>,
 }
@@ -514,8 +515,8 @@ async fn change(
             request.set_timeout(CHANGE_TIMEOUT);
             match client.change_mode(request).await.map(tonic::Response::into_inner) {
                 Ok(reply) if reply.not_active.is_some() => {}
-                // Retry: after a lost response, a precondition may fail only because the previous
-                // controller began the switch.
+                // Retry a failed precondition if an earlier attempt got no response: that attempt
+                // may have started the switch, and so caused the failure.
                 Ok(reply) if unanswered && !is_met(&reply) && Instant::now() < deadline => {}
                 Ok(reply) => return Ok(reply),
                 Err(status) if is_answer(&status) => bail!("{}", status.message()),

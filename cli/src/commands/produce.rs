@@ -137,8 +137,8 @@ impl Produce {
         let mut interrupts = transaction.as_ref().map(|_| Interrupts::new()).transpose()?;
         let (shared, output) = (transaction.clone(), common.output());
         let (ended, end) = tokio::sync::oneshot::channel();
-        // A detached thread, because it may be blocked reading the input when the command has to
-        // exit.
+        // Read the input on a detached thread, so that a blocked read cannot keep the command from
+        // exiting.
         std::thread::spawn(move || {
             ended.send(self.produce(&bootstrap, deliveries, shared.as_deref(), limit, output))
         });

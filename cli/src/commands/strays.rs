@@ -97,7 +97,8 @@ struct Target {
 }
 
 impl Target {
-    /// Queries the brokers. Fails if the list that `part` selects is empty in all their reports.
+    /// Fetches the brokers' reports on unserved logs and replicas. `part` selects one list from a
+    /// report, and the call fails if that list is empty on every broker.
     async fn survey<T>(
         &self,
         common: &Common,
@@ -158,7 +159,7 @@ impl Strays {
 struct Survey {
     reports: BTreeMap<i32, Report>,
     addresses: BTreeMap<i32, String>,
-    /// Why a broker has no report.
+    /// The error of each broker that could not be queried, by broker ID.
     failures: BTreeMap<i32, String>,
     credentials: Credentials,
     timeout: Duration,
@@ -350,8 +351,8 @@ impl Restore {
             let offsets = offsets(it.start_offset, it.end_offset);
             format!("{topic}-{} with offsets {offsets} from broker {}", it.partition, it.broker)
         };
-        // With `--yes`, a stray must be named. Otherwise a repeated command would restore the
-        // strays that its first run created.
+        // With `--yes`, replace a log with a stray (an unserved log) only if the user named the
+        // stray. Otherwise a second run would restore the logs that the first run replaced.
         let mut strays = plan.replaced.iter().filter_map(|it| it.stray.as_ref());
         ensure!(
             !self.yes || strays.all(|it| selection.name.as_ref() == Some(&it.name)),

@@ -126,7 +126,8 @@ impl Up {
     }
 }
 
-/// Gives `cluster` its credentials. Returns the security files if it is new and secured.
+/// Creates and returns the TLS and SASL files of a new `--secure` cluster. For any other cluster,
+/// loads the existing credentials into `cluster`.
 fn security(
     secure: bool,
     cluster: &mut LocalCluster,
@@ -268,7 +269,7 @@ fn parse_port(text: &str) -> Result<u16, String> {
 pub(crate) struct Interrupts {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
-    /// `None` under `nohup`, so that the process outlives its terminal.
+    /// The SIGHUP handler. `None` under `nohup`, so that the process outlives its terminal.
     hangup: Option<tokio::signal::unix::Signal>,
     has_arrived: Arc<AtomicBool>,
 }
@@ -295,7 +296,7 @@ impl Interrupts {
         self.has_arrived.load(Ordering::SeqCst)
     }
 
-    /// Waits for any of these signals.
+    /// Waits for SIGINT, SIGTERM or SIGHUP.
     pub(crate) async fn next(&mut self) {
         let hangup = async {
             match &mut self.hangup {

@@ -33,7 +33,8 @@ pub struct Request {
     requester: Option<String>,
     /// The outcomes of the commands decided so far.
     outcomes: Vec<Outcome>,
-    /// How many outcomes are final. The others belong to a batch that the store may still reject.
+    /// How many of `outcomes` are committed. The rest belong to a batch that the metadata store may
+    /// still reject.
     settled: usize,
     reply: Option<oneshot::Sender<RequestResult>>,
 }
@@ -101,7 +102,7 @@ impl Request {
         self.settled = self.outcomes.len();
     }
 
-    /// How many commands were decided with a batch that is not committed yet.
+    /// The number of this request's commands that have an outcome but are not committed yet.
     fn unsettled(&self) -> usize {
         self.outcomes.len() - self.settled
     }
@@ -131,12 +132,13 @@ pub struct Commit {
     pub image: Arc<ClusterImage>,
 }
 
-/// One batch: everything that is committed before the next decision.
+/// The metadata records that a group of commands produced, and the requests that they complete. All
+/// records are committed before the controller processes more commands.
 #[derive(Debug)]
 pub struct Batch {
     /// The batch's first commit, or `None` if its commands changed nothing.
     pub commit: Option<Commit>,
-    /// The records to commit after `commit`, part by part.
+    /// The records that did not fit into `commit`. They are written in later commits.
     pub rest: RemainingRecords,
     /// Requests that are complete with this batch.
     pub finished: Vec<Request>,
@@ -225,7 +227,8 @@ impl RemainingRecords {
         self.0.as_slice().is_empty()
     }
 
-    /// Returns the next part. `image` is the result of all earlier parts.
+    /// Takes about `PART_BYTES` of the remaining records for the next commit. `image` is the
+    /// metadata after all earlier commits.
     pub fn next(&mut self, image: &ClusterImage) -> Option<Commit> {
         let mut image = image.clone();
         let (mut records, mut bytes) = (Vec::new(), 0);

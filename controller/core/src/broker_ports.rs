@@ -35,9 +35,8 @@ impl BrokerPorts {
         Self { inter_broker_listener, mapped, ..Self::default() }
     }
 
-    /// Sets the brokers to connect to. A refusal from a broker that has just been fenced counts
-    /// only after a new successful connection, so a new firewall rule misleads this controller only
-    /// once.
+    /// Updates the set of brokers whose ports are checked. A newly fenced broker's ports are no
+    /// longer considered reachable, so a new firewall rule causes at most one mistaken fencing.
     pub(crate) fn track(&self, image: &ClusterImage) {
         if *self.brokers.borrow() != image.brokers {
             let before = self.brokers.send_replace(image.brokers.clone());
@@ -58,7 +57,8 @@ impl BrokerPorts {
         if is_known { addresses } else { Vec::new() }
     }
 
-    /// Connects once to every port, and retries for unfenced brokers that were not reached.
+    /// Connects to each broker's ports to learn which are reachable from this controller. Keeps
+    /// retrying for unfenced brokers that have no reachable port.
     pub(crate) async fn run(&self) -> ! {
         let mut changes = self.brokers.subscribe();
         let (mut attempts, mut pending) = (JoinSet::new(), BTreeSet::new());

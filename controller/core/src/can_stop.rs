@@ -34,8 +34,8 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
         .map_or(Ok(()), |it| Err(it.to_string()))
 }
 
-/// Whether a controller is a voter and knows the active controller. A controller with a replaced
-/// disk has no membership in its log.
+/// Whether controller `id` reports that it is a voter and that a controller is active. This is
+/// false after a disk replacement, because its empty log lists no voters.
 async fn follows_active(peers: Peers, id: ControllerId) -> bool {
     let Ok(mut client) = peers.connect(id).await else { return false };
     let request =

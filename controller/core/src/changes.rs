@@ -9,7 +9,7 @@ use metadata::{Command, Outcome, Record};
 
 /// A request with more harmless changes of one kind than this gets a single summary line for them.
 const LINES_MAX: usize = 10;
-/// How many changes a summary line names.
+/// How many individual changes are named in an audit log line that summarizes many.
 const NAMED: usize = 3;
 /// The maximum number of configuration keys in one line. No topic or broker has as many.
 const KEYS_MAX: usize = 1_000;

@@ -194,8 +194,8 @@ impl Driver {
             }
             self.publication.withdraw();
             let StepDown::Rejected(conflict) = &ended else { return ended };
-            // A controller that has just lost its leadership also sees a conflict, so report one
-            // only if it occurs again.
+            // Report the metadata store conflict only if it recurs on a retry. The first one may
+            // only mean that this controller has just lost its leadership.
             if backoff > RECHECK_BACKOFF {
                 self.store_guard.halt(conflict);
             }
@@ -277,7 +277,8 @@ impl Driver {
 }
 
 impl Driver {
-    /// Returns the records that must precede a command, and the command's outcome.
+    /// Evaluates `command` against `image`. Returns the records to commit first, which fence a
+    /// restarted broker's previous incarnation, and the command's own outcome.
     pub(crate) fn decide(&self, image: &ClusterImage, command: &Command) -> (Vec<Record>, Outcome) {
         let defaults = &self.options.defaults;
         let mut before = Vec::new();

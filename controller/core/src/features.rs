@@ -37,8 +37,8 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// The first command of a new cluster: the highest levels that all responding quorum members
-    /// accept.
+    /// Builds the command that sets a new cluster's feature levels. It uses the highest levels that
+    /// `pinned` and all responding controllers allow.
     pub(crate) async fn command(&self, build: &Build, pinned: &Levels) -> Command {
         let mut level = build.max_level;
         if let Some(peers) = &self.peers {
@@ -71,7 +71,8 @@ impl Builds {
         Self { own, bootstrap_level, peers, reported: Mutex::default() }
     }
 
-    /// Remembers the build of an incarnation, if `image` shows that its registration was accepted.
+    /// Records which software version a server runs, if `image` shows that this incarnation of the
+    /// server is registered.
     pub(crate) fn record(
         &self,
         image: &ClusterImage,

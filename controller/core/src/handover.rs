@@ -22,7 +22,7 @@ use crate::heartbeat::Heartbeats;
 use crate::peers::Peers;
 use crate::quorum::StoreError;
 
-/// How long this controller waits for its successor.
+/// How long a leadership transfer waits for another controller to take over.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// The timeout for asking another controller whether brokers have queried it.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);

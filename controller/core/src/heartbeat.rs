@@ -28,8 +28,8 @@ pub struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// A broker is alive while it sends heartbeats. If `lease_holders` is not `None`, it must also
-    /// be one of them.
+    /// Creates the broker liveness tracker. A broker is alive while it sends heartbeats and, in
+    /// ZooKeeper mode, is in `lease_holders` (the brokers with an ephemeral znode).
     pub fn new(
         session_timeout: Duration,
         interval: Duration,
@@ -78,8 +78,8 @@ impl Heartbeats {
         revived
     }
 
-    /// Records that the decisions that were pending when a broker renewed its expired session are
-    /// committed. See [`Sessions::decided`].
+    /// Records that any fencing caused by the broker's session expiry is committed, so its
+    /// heartbeat responses need no longer wait. See [`Sessions::decided`].
     pub fn decided(&self, id: BrokerId, revival: u64) {
         self.lock().decided(id, revival);
     }

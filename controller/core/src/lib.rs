@@ -2,11 +2,10 @@
 //! publishes the changes to brokers.
 //!
 //! ```text
-//!   gRPC --> service --> batch::Request --> term ----> MetadataStore::commit
-//!              |  ^                           |
-//!   heartbeat -+  |                           +--> watch::Publication --> streams to brokers
-//!      v          |                           |
-//!   liveness --> live set ------------------> +   connections --> probe --> fence
+//! gRPC request --> service --> term (event loop) --> commit to the metadata store
+//! committed metadata --> watch --> metadata streams to brokers
+//! broker heartbeat --> liveness (sessions) --> term fences brokers whose session expired
+//! closed metadata stream --> probe of the broker's ports --> term fences an exited broker
 //! ```
 //!
 //! This code is the same in both modes. Everything that depends on the mode is behind the trait

@@ -59,8 +59,7 @@ pub struct Sessions {
     timeout_ms: u64,
     heartbeat_interval_ms: u64,
     sessions: BTreeMap<BrokerId, Session>,
-    /// The number of times that an expired session was renewed. It gives each such renewal a
-    /// revival number.
+    /// Counts the renewals of expired broker sessions, to give each renewal a unique number.
     revivals: u64,
     /// Whether the cluster has switched mode. Brokers may then still follow the previous mode's
     /// controller, which had other requirements for liveness.
@@ -74,13 +73,14 @@ struct Session {
     expires_at_ms: u64,
     /// Whether this controller has received a heartbeat in this session.
     has_heartbeat: bool,
-    /// Whether the session got its one extra heartbeat interval.
+    /// Whether the expiry was postponed by a heartbeat interval, which is allowed once per
+    /// heartbeat.
     extended: bool,
     alive: bool,
-    /// Identifies the latest renewal of this session after an expiry. It is cleared once the
-    /// decisions that were pending then, which may fence the broker, are committed.
+    /// The number of the latest renewal of this session after an expiry. While it is set, heartbeat
+    /// responses wait for pending commits, which may fence the broker.
     revived: Option<u64>,
-    /// The offset of an image that contains the registration. The broker is caught up once it has
+    /// A metadata offset at or after the broker's registration. The broker is caught up once it has
     /// applied this offset.
     registered_at: Offset,
     applied: Option<Offset>,
@@ -126,12 +126,13 @@ impl Sessions {
         }
     }
 
-    /// Renews a session. The caller has checked the broker epoch against the image at `offset`.
+    /// Renews a broker's session. The caller has checked the broker epoch against the image at
+    /// `offset`.
     ///
-    /// Returns a revival number if the session had expired, so the broker may be about to be
-    /// fenced. The caller must then wait for pending decisions before it responds, and pass the
-    /// number to [`Sessions::decided`]. Until then, every later heartbeat of the session also gets
-    /// a revival number, because its response must wait too.
+    /// If the session had expired, returns a number that identifies this renewal. A pending commit
+    /// may then fence the broker, so the caller must wait for pending commits before it responds,
+    /// and pass the number to [`Sessions::decided`]. Until then, later heartbeats also return a
+    /// number, because their responses must wait too.
     pub fn beat(&mut self, beat: &Beat, offset: Offset, now_ms: u64) -> Option<u64> {
         let known = self.sessions.get(&beat.id).map(|session| session.broker_epoch);
         if known != Some(beat.broker_epoch) {
@@ -153,8 +154,8 @@ impl Sessions {
         session.revived
     }
 
-    /// Records that the decisions that were pending when the broker renewed its expired session are
-    /// committed. `revival` is the number that [`Sessions::beat`] returned then.
+    /// Records that any fencing caused by the broker's session expiry is committed, so its
+    /// heartbeat responses need no longer wait. `revival` is the result of [`Sessions::beat`].
     pub fn decided(&mut self, id: BrokerId, revival: u64) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.revived = session.revived.filter(|last| *last != revival);
@@ -273,7 +274,8 @@ impl Sessions {
         let Some(shutdown_at) = self.sessions.get(&broker.id).and_then(|it| it.shutdown_at) else {
             return HeartbeatAction::BeginControlledShutdown;
         };
-        // The wait is bounded, because a broker that stops sending heartbeats loses its session.
+        // Delay the shutdown until all live, active brokers know the new partition leaders. A dead
+        // broker delays it only until that broker's session expires.
         let known_to_all = self
             .sessions
             .iter()

@@ -24,7 +24,8 @@ use crate::watch::{Connections, Publication};
 pub struct Metrics {
     /// The number of times that this controller was elected.
     pub elections: Counter,
-    /// The time taken to decide a batch. The next two measure its commit, and the sum of both.
+    /// The time taken to turn a batch of commands into records. `committing` is the time to commit
+    /// the records, and `processing` is the sum of both.
     pub deciding: Histogram,
     pub committing: Histogram,
     pub processing: Histogram,
@@ -319,7 +320,7 @@ mod tests {
             // A reassignment completes: broker 1 catches up and takes over.
             image(Some(1), &[1], false),
             image(Some(3), &[3], true),
-            // The leader restarts before it has recovered.
+            // Broker 3 restarts before it has recovered from its unclean election.
             image(None, &[3], false),
             image(Some(3), &[3], false),
             image(Some(2), &[2], true),

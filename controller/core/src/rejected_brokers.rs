@@ -31,8 +31,8 @@ struct Rejection {
     error: ControlError,
     first: Instant,
     last: Instant,
-    /// Whether the rejection has outlasted a session timeout, so that the session of a crashed
-    /// process cannot be its cause.
+    /// Whether the registration has been rejected for longer than a session timeout. If so, the
+    /// cause cannot be the leftover session of a crashed broker.
     is_confirmed: bool,
 }
 

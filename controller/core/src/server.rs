@@ -175,7 +175,8 @@ impl LimitedConnection {
 }
 
 impl Connected for LimitedConnection {
-    /// Attached to every request, so that the guard can mark the connection as authenticated.
+    /// A handle in every request, with which the authentication layer marks the connection as
+    /// authenticated.
     type ConnectInfo = Admission;
 
     fn connect_info(&self) -> Admission {
@@ -192,7 +193,8 @@ impl AsyncRead for LimitedConnection {
         if self.admission.is_given() {
             self.slot = None;
         } else if self.slot.as_mut().is_none_or(|slot| Pin::new(slot).poll(context).is_ready()) {
-            // Close the connection: it timed out, was evicted, or used a retired cluster secret.
+            // Close the connection. It did not authenticate in time, was evicted by newer
+            // unauthenticated connections, or used a cluster secret that is no longer valid.
             self.slot = None;
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }

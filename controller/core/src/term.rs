@@ -65,7 +65,7 @@ enum Event {
     Shutdown,
 }
 
-/// The result of a probe in which every port refused the connection.
+/// A broker whose process is presumed dead, because all its probed ports refused connections.
 struct Probe {
     id: BrokerId,
     broker_epoch: i64,
@@ -77,7 +77,7 @@ struct RunningProbe {
     task: AbortHandle,
 }
 
-/// Why a term ended.
+/// Why this controller stopped being the active controller.
 pub(crate) enum StepDown {
     Lost,
     /// A mode switch was committed, so the target store takes over.
@@ -95,21 +95,21 @@ impl From<CommitError> for StepDown {
     }
 }
 
-/// The result of committing one part of a batch.
+/// The result of one metadata store commit. A large batch needs several.
 struct Committed {
     result: Result<Offset, CommitError>,
     records: Vec<Record>,
-    /// The image after applying `records`.
+    /// The metadata image after applying `records`.
     image: Arc<ClusterImage>,
-    /// The next part to commit. `rest` holds the records after it.
+    /// The batch's next commit, if it needs several. `rest` holds the records after that commit.
     next: Option<Commit>,
     rest: RemainingRecords,
 }
 
-/// The batch that is being committed, part by part.
+/// A batch of metadata records that is being written to the store, in one or more commits.
 struct InFlight {
     commit: BoxFuture<'static, Committed>,
-    /// The image before the batch.
+    /// The metadata image before this batch of commands was applied.
     before: Arc<ClusterImage>,
     finished: Vec<Request>,
     /// How many records of the batch are committed so far.
@@ -171,7 +171,8 @@ impl<'a> Term<'a> {
 
         // Clear the state left over from an earlier mode switch.
         driver.switch.set_leaving(Leaving::No);
-        // Reset the sessions before publishing the image, which lets heartbeats reach this term.
+        // Reset the broker sessions first, because heartbeats are accepted as soon as the image is
+        // published below.
         driver.heartbeats.begin(&committed.image, committed.offset);
         driver.connections.begin();
         driver.healing.begin();
@@ -234,8 +235,8 @@ impl<'a> Term<'a> {
                     Err(_) => Event::Shutdown,
                 },
                 Ok(()) = connections.changed() => Event::ConnectionsChanged,
-                // Skip cancelled probes in the body. A pattern that rejects them would disable this
-                // branch until the next event, and so hide the results of the others.
+                // Match `Some(ended)`, not `Some(Ok(_))`. Otherwise a cancelled probe would disable
+                // this `select!` branch, and delay other probes' results until the next event.
                 Some(ended) = self.probes.join_next() => match ended {
                     Ok(probe) => Event::Probed(probe),
                     Err(_) => continue,
@@ -269,7 +270,7 @@ impl<'a> Term<'a> {
             Event::Probed(probe) => self.probed(probe),
             Event::Disputed => self.disputed = true,
             Event::Timer => self.timer(),
-            // The top of the loop checks the switch state before the next batch.
+            // Nothing to do here: the event loop checks the mode switch before each batch.
             Event::SwitchChanged => {}
             Event::LeadershipChanged => {
                 let Leadership { epoch, leader } = *leadership.borrow_and_update();
@@ -289,8 +290,8 @@ impl<'a> Term<'a> {
         self.freeze.next(&self.committed, idle, &state, Instant::now(), unix_ms())
     }
 
-    /// Writes the commit record of a mode switch. Until the outcome is known, this controller makes
-    /// no decisions and renews no leases, because its successor may already be serving.
+    /// Writes the record that commits a mode switch. Meanwhile this controller processes no
+    /// commands or heartbeats, because the new mode's controller may already be active.
     async fn leave(self, mode: ModeRecord) -> StepDown {
         let Driver { switch, publication, store, requests, .. } = &*self.driver;
         switch.set_leaving(Leaving::Unknown);
@@ -372,8 +373,8 @@ impl<'a> Term<'a> {
         .boxed()
     }
 
-    /// Marks the outcomes of partly decided requests in the queue as final. Such a request did not
-    /// fit into the last batch.
+    /// Marks the outcomes so far of each queued request as committed. A queued request has outcomes
+    /// if only some of its commands fitted into the last batch.
     fn settle(&mut self) {
         self.queue.iter_mut().for_each(Request::settle);
     }
@@ -427,8 +428,8 @@ impl<'a> Term<'a> {
         let (committing, offset) = (decided_at.elapsed(), self.committed.offset);
         self.respond(finished);
         if before.level() < self.committed.image.level() {
-            // The feature level was raised. Queue a command so that the next batch writes the
-            // lineage record (the store's history of terms).
+            // The feature level was raised, so the store may now be able to record this
+            // controller's term. Trigger another batch, which writes that record.
             self.queue.push_back(Request::internal(Command::Reconcile));
         }
         let metrics = &self.driver.metrics;
@@ -464,8 +465,8 @@ impl<'a> Term<'a> {
         finished.into_iter().for_each(|request| request.finish(epoch, offset));
     }
 
-    /// Queues any reassignments that move replicas off a lost broker. They go first, because other
-    /// requests could change the image that they were planned on.
+    /// Queues any reassignments that move replicas off a lost broker. They go to the front of the
+    /// queue, so that no other request changes the metadata that they were planned from.
     fn queue_healing(&mut self) {
         if self.heal_at.is_none() {
             self.heal_at = Some(Instant::now() + crate::healing::STEP_INTERVAL);
@@ -519,9 +520,9 @@ impl<'a> Term<'a> {
         }
     }
 
-    /// Probes the unfenced brokers whose stream count (`None`: never connected) satisfies `wanted`.
-    /// A probe runs until the broker connects or is fenced, because a process may exit some time
-    /// after its stream closes.
+    /// Starts probing the ports of unfenced brokers, to detect exited processes. `wanted` selects
+    /// brokers by their number of metadata streams (`None`: never connected). A probe runs until
+    /// the broker connects or is fenced, because a process may exit well after its stream closes.
     fn probe_where(&mut self, wanted: impl Fn(Option<usize>) -> bool) {
         let unfenced: Vec<_> = self.unfenced().cloned().collect();
         for broker in unfenced {

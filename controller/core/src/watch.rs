@@ -50,7 +50,7 @@ impl Snapshot {
     }
 }
 
-/// The records that lead to an image from the one at an earlier offset of the same store.
+/// The metadata records committed after offset `after`, which produce a newer image.
 #[derive(Debug)]
 pub struct Change {
     pub after: Offset,
@@ -63,11 +63,12 @@ pub struct Change {
 pub struct Published {
     snapshot: Snapshot,
     change: Option<Change>,
-    /// This term's deletion proofs (evidence that lets a broker remove a log), by offset and
-    /// sequence. They are kept here while the feature level is too low to store them.
+    /// Records of replica deletions in this term, which permit brokers to remove the logs. They are
+    /// keyed by offset and sequence, and kept here while the feature level is too low to persist
+    /// them.
     deletion_proofs: OrdMap<(Offset, u64), DeletionProof>,
     full: OnceLock<Arc<[Bytes]>>,
-    /// The encoded delta from the image with this [`Snapshot::state`].
+    /// A cached, encoded delta to this image, with the ID of the older image that it starts from.
     cached_delta: OnceLock<(StateId, Arc<[Bytes]>)>,
 }
 
@@ -80,8 +81,8 @@ impl Deref for Published {
 }
 
 impl Published {
-    /// Returns the deletion proofs to keep in memory after `change` has turned this image into
-    /// `next`.
+    /// Returns the in-memory deletion proofs (records that permit a broker to remove a log),
+    /// including those for the replicas that `change` deletes. `next` is the image after `change`.
     fn deletion_proofs_after(
         &self,
         change: &Change,
@@ -207,8 +208,8 @@ impl Publication {
     ) -> impl Stream<Item = Result<MetadataBatch, Status>> + Send + 'static {
         let mut current = self.subscribe();
         let epoch = current.borrow_and_update().as_ref().map(|it| it.epoch);
-        // Send no delta from an image that is more than one generation old. It may predate a
-        // recovery, and come from a rejected store that used the same offsets.
+        // Send a full image if the receiver's metadata is more than one store generation old. Its
+        // offset may refer to a store that a recovery has replaced, so a delta could be wrong.
         let oldest = epoch.map_or(0, |it| it.generation.saturating_sub(1));
         let has = has.filter(|(epoch, _)| epoch.generation >= oldest);
         let sent = has.and_then(|(epoch, offset)| self.find(epoch.generation, offset));
@@ -231,7 +232,7 @@ impl Publication {
     }
 }
 
-/// One stream: what was sent, and what remains to be sent of the present update.
+/// The state of one metadata stream: the last image sent, and the messages still to send.
 struct Sending {
     current: watch::Receiver<Option<Arc<Published>>>,
     epoch: Option<ControllerEpoch>,
@@ -289,11 +290,12 @@ impl Sending {
     }
 }
 
-/// The metadata streams of one broker registration.
+/// Counts the metadata streams that a broker has open to this controller in one broker epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connection {
     pub broker_epoch: i64,
-    /// The number of open streams. 0 means that the broker was connected earlier.
+    /// The number of open metadata streams. 0 means that the broker connected and then
+    /// disconnected.
     pub streams: usize,
 }
 

@@ -10,8 +10,8 @@ use serde::Serialize;
 use crate::survey::Survey;
 use metadata_copy::ImageCopy;
 
-/// A user, resource pattern or set of quotas whose state in `copy` may be newer than the recovered
-/// one.
+/// A user, ACL resource pattern or set of quotas whose latest change a recovery may undo. `copy`
+/// names the metadata copy that has the change but was not chosen for the recovery.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct OmittedAccess {
     pub subject: String,
@@ -20,8 +20,8 @@ pub struct OmittedAccess {
 
 pub(crate) fn omitted(survey: &Survey, source: &ImageCopy) -> Vec<OmittedAccess> {
     let (mut omitted, mut listed) = (Vec::new(), BTreeSet::new());
-    // Skip copies of another store: one that was bootstrapped empty lacks all users and ACLs
-    // without having revoked any.
+    // Compare only with metadata from the same store as `source`. A store that was bootstrapped
+    // empty has no users or ACLs, which would look as if all had been revoked.
     for copy in survey.possibly_newer(source).filter(|it| is_same_store(&it.image, &source.image)) {
         for subject in differences(&source.image, &copy.image) {
             if listed.insert(subject.clone()) {

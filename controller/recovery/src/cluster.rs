@@ -76,8 +76,8 @@ impl Quorum {
         self.0.values().any(|(view, _)| view.store_conflict.as_ref().is_some_and(|it| it.halted))
     }
 
-    /// The leader that a majority of the voters follows. A minority may follow a failed one, and
-    /// cannot elect another.
+    /// The controller that a majority of the voters reports as active. A minority is not enough: it
+    /// cannot hold an election, so it may still report a dead leader.
     pub(crate) fn followed(&self) -> Option<ControllerId> {
         let followers = || {
             self.0.values().map(|(view, _)| view).filter(|view| {

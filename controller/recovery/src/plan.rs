@@ -33,7 +33,7 @@ pub struct Export {
     pub image: ClusterImage,
 }
 
-/// What was found, and what a recovery would do.
+/// The surviving metadata and logs that were found, and what a recovery would do with them.
 #[derive(Clone, Debug, Serialize)]
 pub struct Plan {
     /// Whether the recovery replaces the metadata store. If false, the store is intact, and only
@@ -134,9 +134,9 @@ impl Plan {
         })
     }
 
-    /// Whether this plan told the operator that the partition lacks the logs of these brokers,
-    /// either by listing them for the partition or as silent. The plan may not show every loss: a
-    /// broker that had not opened its logs finds a missing one only after the recovery.
+    /// Whether this plan warned the operator that the partition's logs on all of `brokers` are
+    /// unavailable, either as missing logs or as unresponsive brokers. The plan can miss a loss,
+    /// because a broker may open its logs, and find one missing, only after the recovery.
     pub(crate) fn shows_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
         let key = (&partition.id.topic, partition.id.partition);
         self.waiting.binary_search_by_key(&key, |it| (&it.topic, it.partition)).is_ok_and(|index| {
@@ -157,9 +157,9 @@ impl Plan {
     }
 }
 
-/// Chooses the copy of the metadata to recover from: the one that equals or extends the metadata of
-/// most brokers, because they have the data. Positions alone cannot decide, since an empty or
-/// restored store may have the highest.
+/// Chooses the copy of the metadata to recover from. Unless `name` selects one, this is the copy
+/// that includes what the most brokers have seen, because brokers hold the data. The highest epoch
+/// and offset are not enough, since an empty or restored store may have them.
 fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, Error> {
     if let Some(name) = name {
         if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.reports().is_empty() {
@@ -172,7 +172,8 @@ fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, E
     }
     let is_rejected = survey.store_rejected;
     let rank = |copy: &&ImageCopy| {
-        // A server that has seen no topic has no data to lose, so it gets no vote.
+        // Rank each metadata copy by how many servers' metadata it includes. Ignore servers that
+        // know no topics, because they have no data to lose.
         let with_topics = || survey.images().filter(|it| !it.image.topics.is_empty());
         let continued =
             |origin| with_topics().filter(|it| it.origin == origin && copy.continues(it)).count();
@@ -210,10 +211,11 @@ fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
     }
 }
 
-/// Clears the ISRs, and marks the assignments that may be outdated. A new replica fetches from a
-/// leader that knows of it, so an assignment is complete if none of its brokers has newer metadata
-/// than the chosen copy. Otherwise the partition loses its last known leader, and its election
-/// waits for all brokers.
+/// Clears all ISRs in the recovered metadata, because they may be outdated.
+///
+/// If a partition's broker may have newer metadata than `source`, the last known leader is cleared
+/// too, which makes the election wait for all brokers. Otherwise the replica list is known to be
+/// complete, because a new replica can fetch only from a leader that knows of it.
 fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
     let is_covered = |it: &&ImageCopy| {
         it.position.epoch.generation == source.position.epoch.generation && source.continues(it)

@@ -19,8 +19,9 @@ use crate::survey::{Survey, settled_quorum};
 use crate::topics::{OmittedConfig, OmittedTopic, RestoredTopic};
 use metadata_copy::{ImageCopy, Origin};
 
-/// How many generations a recovery skips to get an unused one. The surviving servers may have
-/// missed one mode switch, and another may have begun since.
+/// How far a recovery advances the metadata store's generation number, to get an unused one. Each
+/// mode switch adds one: the surviving servers may have missed a switch, and another may have
+/// begun.
 const GENERATIONS_SKIPPED: u32 = 2;
 /// How long to wait for running brokers to open and report their logs. The controller still elects
 /// leaders after this timeout.
@@ -29,7 +30,7 @@ const PARTITIONS_PER_REQUEST: usize = 500;
 
 /// The person or program that runs a recovery.
 pub trait Operator {
-    /// Called with every new plan, also one that changes nothing.
+    /// Shows each new recovery plan to the operator, even a plan that changes nothing.
     fn show(&mut self, _plan: &Plan) {}
 
     /// Asks whether to carry out the plan. Called before the first change, and again if a copy of
@@ -173,8 +174,8 @@ impl<O: Operator> Recovery<'_, O> {
             return Err(Error::OldControllers);
         }
         let used = self.survey.quorum.generation();
-        // After this the old store commits nothing, even if it comes back, so the metadata that is
-        // collected next is final.
+        // Fence the old metadata store, so that it commits nothing even if it comes back online.
+        // The metadata that `refresh` collects below is then final.
         cluster.abandon_stores(&running, next_generation(&self.survey, used)).await?;
         self.survey.quorum.0.values_mut().for_each(|(_, mode)| mode.active = false);
         let plan = self.refresh(&confirmed).await?;
@@ -206,7 +207,7 @@ impl<O: Operator> Recovery<'_, O> {
         }
         let reports = self.survey.reports();
         for Waiting { topic, partition, .. } in &plan.waiting {
-            // If no replica is running, keep the partition's ELR instead of clearing it.
+            // Clear the ISR and ELR to allow an unclean election, but only if a replica is running.
             if let Some(state) = image.partition(topic, *partition)
                 && !state.awaits_log_ends()
                 && state.replicas.iter().any(|id| reports.contains_key(id))
@@ -266,8 +267,9 @@ impl<O: Operator> Recovery<'_, O> {
                         partition.replicas.clone()
                     }
                     Verdict::Pending(brokers) => {
-                        // An unclean election also waits until the brokers that did not report are
-                        // fenced.
+                        // Keep polling if an awaited broker is running. Also do so if data loss is
+                        // accepted, because an unclean election waits for unresponsive brokers to
+                        // be fenced.
                         is_pending |= accept || brokers.iter().any(|id| reports.contains_key(id));
                         brokers
                     }
@@ -321,8 +323,8 @@ impl<O: Operator> Recovery<'_, O> {
     }
 }
 
-/// The generation of the new store. `used` is the highest generation that the controllers knew
-/// before this recovery.
+/// Returns an unused generation number for the metadata store that the recovery creates. `used` is
+/// the highest one that the controllers knew before the recovery.
 pub(crate) fn next_generation(survey: &Survey, used: u32) -> u32 {
     let generations = survey.images().flat_map(|copy| {
         [copy.position.epoch.generation, copy.image.mode.as_ref().map_or(0, |it| it.generation)]

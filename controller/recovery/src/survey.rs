@@ -20,8 +20,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A broker counts as silent if it has not responded this long after the previous broker's
 /// response.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long controllers of an earlier release, which need a fixed time, collect the brokers'
-/// metadata.
+/// How long an older controller should collect the brokers' metadata. Older releases need this
+/// duration in advance.
 const COLLECT_MS: u32 = 2000;
 
 #[derive(Debug, Default)]
@@ -123,8 +123,8 @@ impl Survey {
             }
             sleep(POLL_INTERVAL).await;
         }
-        // Read the active controller's image last, so that an intact store is not behind any
-        // broker's copy.
+        // Read the active controller's metadata last. Otherwise a broker could report newer
+        // metadata, and make a healthy store look outdated.
         self.quorum = cluster.describe().await;
         if let Some(active) = self.quorum.active().map(|it| it.answered_by) {
             let request = CollectCopiesRequest { published: true, ..Default::default() };

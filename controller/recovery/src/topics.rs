@@ -35,8 +35,8 @@ pub struct OmittedTopic {
     pub reason: String,
 }
 
-/// A topic configuration that may be newer than the recovered one, in a metadata copy that was not
-/// chosen.
+/// A topic whose latest config change a recovery may undo. `copy` names the metadata copy that has
+/// the change but was not chosen for the recovery.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct OmittedConfig {
     pub topic: Arc<str>,
@@ -87,8 +87,8 @@ pub(crate) fn missing(
             }),
             None => !logs.in_use && !was_recovered && source.origin != Origin::Logs,
         };
-        // Treat another topic of this name as obsolete if none of its brokers has its logs: it was
-        // deleted and created again after the metadata was copied.
+        // The metadata may list this topic name under another ID. That entry is obsolete if none of
+        // its brokers has its logs: the topic has since been deleted and created again.
         let is_obsolete = |other: &Uuid| {
             let mut replicas = image.partitions_of(name).flat_map(|it| &it.replicas);
             replaces_store
@@ -138,8 +138,8 @@ pub(crate) fn missing(
     (restored, omitted)
 }
 
-/// The topics that an earlier recovery brought back, and that stay offline because brokers have
-/// deleted their logs.
+/// Finds deleted topics that an earlier recovery restored from outdated metadata. They stay
+/// offline, because the brokers have already removed their logs.
 fn deleted_since(survey: &Survey, image: &ClusterImage) -> Vec<OmittedTopic> {
     let deleted: BTreeSet<Uuid> =
         survey.images().flat_map(|it| deleted_topics(&it.image)).collect();

@@ -17,8 +17,8 @@ use super::translation::{Additions, Properties, Source, Translation, list, rende
 use super::{Prepare, check_unused, identify, load, load_broker, log_dirs, report};
 use crate::arguments::Common;
 
-/// Files that show that a Janus broker has received metadata. The broker writes the first, and a
-/// controller the second.
+/// The checkpoint files of a Janus broker and of a Janus controller. If either exists, a Janus
+/// broker has already received metadata.
 const CHECKPOINTS: [&str; 2] = ["janus-metadata-checkpoint", "janus-store-checkpoint"];
 const META_PROPERTIES: &str = "meta.properties";
 const WAY_BACK: &str =

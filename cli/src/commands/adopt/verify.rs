@@ -45,12 +45,12 @@ pub(crate) struct Verify {
 /// The cluster state that clients see. Each map is keyed by a readable description of the entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Snapshot {
-    /// Values that must not change.
+    /// Values that must be equal in both snapshots, such as configs and replica assignments.
     values: BTreeMap<String, String>,
-    /// Offsets that may only increase.
+    /// Log end offsets and committed offsets. They may only increase between two snapshots.
     offsets: BTreeMap<String, i64>,
-    /// The last offset and the CRC of its batch. Compacted topics have none, because compaction
-    /// rewrites batches.
+    /// Each partition's last offset, and the CRC of the batch that contains it. Compacted topics
+    /// are omitted, because compaction rewrites batches.
     batches: BTreeMap<String, (i64, u32)>,
 }
 

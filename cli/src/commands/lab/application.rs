@@ -47,7 +47,7 @@ impl Run {
         conclude_with(report.verdict, &report.reasons())
     }
 
-    /// The first setting that would be ignored or cannot work.
+    /// Describes the first experiment setting that is unsupported with a user's application.
     fn unsupported(&self, source: &Source, experiment: &Experiment) -> Option<&'static str> {
         let Limits { group_gap_ms, admin_gap_ms, admin_p99_ms, .. } = experiment.limits;
         let properties =

@@ -19,7 +19,8 @@ const DELIVERED_REPEATS: u32 = 1;
 const ROUNDS: u32 = 10;
 
 impl Run {
-    /// Runs the standard suite, and then a hung leader with each system's default timeouts.
+    /// Runs the standard suite of experiments with equal timeouts on all systems. Then repeats the
+    /// `leader-pause` experiment with each system's default timeouts.
     pub(super) async fn suite(self, output: &Output) -> Result<()> {
         let modes = self.mode.unwrap_or(Modes::Both);
         let mut experiments: Vec<(BuiltIn, Experiment)> =
@@ -66,7 +67,8 @@ impl Run {
         conclude(suite.verdict, &suite.runs)
     }
 
-    /// Adds the set's overrides to the command that reproduces one of its experiments.
+    /// Adds the timeouts, repeat count and limits that `plan` uses to its reproduction command,
+    /// because a suite or campaign overrides the experiment's own.
     fn pin(&self, plan: &mut Plan) -> Result<()> {
         let Plan { experiment, invocation, .. } = plan;
         let options = &mut invocation.options;
@@ -131,7 +133,7 @@ impl Run {
                     break 'rounds;
                 }
             }
-            // Later rounds resume in the directories that the first round created.
+            // Make later rounds add their results to the output directories of the first round.
             self.resume = true;
         }
         output.note(format!("results written to {}", table.display()));

@@ -49,8 +49,8 @@ impl Run {
         }
         let mut plans = Vec::new();
         for (index, (experiment, value)) in experiments.into_iter().zip(&sweep.values).enumerate() {
-            // If the experiment file has its own sweep, replace it with `--sweep` in the command
-            // that reproduces this run. `--set` would leave it in place.
+            // Choose the flag that sets this value in the reproduction command. If the experiment
+            // file defines a sweep, only `--sweep` overrides that sweep.
             let flag = if experiment.sweep.is_some() { "--sweep" } else { "--set" };
             let folder = directory.join(Point::directory(index, value));
             let mut plan = self.plan(experiment, source, modes, &folder)?;

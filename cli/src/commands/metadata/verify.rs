@@ -18,7 +18,8 @@ use crate::commands::voters::Controllers;
 use crate::output::Table;
 use crate::{AlreadyReported, Unknown};
 
-/// Without new changes, all controllers converge within a heartbeat.
+/// How long to wait for all controllers to have the same metadata. In an idle cluster, they
+/// converge within a heartbeat.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -11,7 +11,7 @@ use text::{Encoding, Lines};
 /// The maximum line length, far above the brokers' default record limit of 1 MiB.
 pub(super) const LINE_BYTES_MAX: u64 = 64 << 20;
 
-/// How lines become records.
+/// Whether input lines are decoded as text or produced as exact bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum ReadAs {
     /// Convert to UTF-8, drop byte order marks, and end lines at LF, CRLF or CR
@@ -162,7 +162,7 @@ mod tests {
 
     use super::*;
 
-    /// The lines joined by `|`, and the warnings.
+    /// Reads `bytes` as producer input. Returns the lines joined by `|`, and any warnings.
     fn read(bytes: &[u8], is_piped: bool, read_as: Option<ReadAs>) -> Result<(Vec<u8>, String)> {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(file.path(), bytes)?;

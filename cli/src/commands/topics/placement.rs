@@ -55,7 +55,7 @@ pub(crate) struct Elect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Selection {
     topic: String,
-    /// Empty selects all partitions.
+    /// The selected partitions. An empty set means all partitions of the topic.
     partitions: BTreeSet<i32>,
 }
 

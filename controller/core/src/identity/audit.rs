@@ -12,8 +12,8 @@ use crate::quorum::Quorum;
 use crate::watch::Publication;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The wait between audits grows by this much per partition, so that reading all znodes of a large
-/// cluster takes a small share of the time.
+/// The extra delay per partition between two comparisons of ZooKeeper with the controller's image.
+/// Each comparison reads all znodes, so a large cluster must do it less often.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(10);
 
 pub(crate) async fn audit(quorum: &dyn Quorum, publication: &Publication, guard: &StoreGuard) -> ! {

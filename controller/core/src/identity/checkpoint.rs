@@ -12,7 +12,8 @@ use metadata::identity::{Conflict, Mark, StoreState, digest, frame};
 
 const FILE: &str = "janus-store-checkpoint";
 
-/// The contents of the file.
+/// What a controller persists in order to recognize a wrong or outdated metadata store after a
+/// restart.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// A summary of the newest metadata that this controller has seen. `None` until it has seen a
@@ -21,9 +22,9 @@ pub(super) struct Checkpoint {
     pub(super) rejected: Option<RejectedState>,
 }
 
-/// A state of the store that conflicts with metadata another server has seen. It is remembered
-/// because, in a store that keeps no history of its terms (lineage), commits made before the
-/// conflict was reported would hide it from the next active controller.
+/// A metadata store state that was rejected because it conflicts with what another server has seen.
+/// It is saved because the next active controller might miss the conflict: if the store does not
+/// record its past controller terms, commits made before the report can hide it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct RejectedState {
     pub(super) generation: u32,
@@ -54,12 +55,12 @@ pub struct CheckpointFile {
 }
 
 impl CheckpointFile {
-    /// Writes on a blocking thread.
+    /// Returns a handle that writes the checkpoint on Tokio's blocking thread pool.
     pub fn new(directory: impl Into<PathBuf>) -> Self {
         Self { directory: directory.into(), inline: false, writing: Arc::default() }
     }
 
-    /// Writes on the calling thread, for the simulation.
+    /// Returns a handle that writes the checkpoint on the calling thread, for simulation tests.
     pub fn inline(directory: impl Into<PathBuf>) -> Self {
         Self { inline: true, ..Self::new(directory) }
     }

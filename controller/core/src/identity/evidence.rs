@@ -10,7 +10,8 @@ use metadata::identity::{Conflict, Mark, StoreState, check, digest};
 
 use super::checkpoint::{Checkpoint, RejectedState};
 
-/// How long a report is kept. A server that rejects the store repeats its report much more often.
+/// How long to keep a server's report of the newest metadata that it has seen. A server that
+/// rejects the metadata store resends its report well within this time.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 const REPORTS_MAX: usize = 1024;
 
@@ -59,8 +60,9 @@ impl Evidence {
                 return Err(rejected.conflict.clone());
             }
             match check(mark, store) {
-                // Ignore the conflict: most brokers accept the store, so this controller is the one
-                // with the wrong disk.
+                // Accept the metadata store although it does not match this controller's
+                // checkpoint. Most brokers accept the store, so this controller must have the wrong
+                // disk.
                 Err(conflict) if conflict.kind.is_unrelated() && self.is_confirmed(store) => {}
                 result => result?,
             }
@@ -70,20 +72,21 @@ impl Evidence {
         Ok(())
     }
 
-    /// Whether the store has topics, and most of its brokers report that they belong to it.
+    /// Whether the metadata store has topics, and is consistent with the metadata that a majority
+    /// of its registered brokers have seen.
     fn is_confirmed(&self, store: StoreState<'_>) -> bool {
         let reports = store.image.brokers.keys().filter_map(|id| self.reports.get(id));
         let accepting = reports.filter(|report| check(&report.mark, store).is_ok()).count();
         !store.image.topics.is_empty() && accepting * 2 > store.image.brokers.len()
     }
 
-    /// Checks a store against the other servers' reports. `connected` is the number of brokers with
-    /// a metadata stream to this controller.
+    /// Checks a metadata store against the metadata that other servers report having seen.
+    /// `connected` is the number of brokers with a metadata stream to this controller.
     ///
-    /// One server that shares the store's history and has seen newer metadata is enough to reject
-    /// the store, even after that server stops. A server with an unrelated history may have the
-    /// wrong disk, so it causes a rejection only if the store has no topics or such servers
-    /// outnumber its brokers.
+    /// The store is rejected if one server has seen newer metadata from it, even if that server has
+    /// since stopped. A server whose metadata came from an unrelated store may have the wrong disk.
+    /// Such servers cause a rejection only if they outnumber the store's brokers, or if the store
+    /// has no topics.
     pub(super) fn review(
         &mut self,
         store: StoreState<'_>,
@@ -115,8 +118,8 @@ impl Evidence {
     }
 }
 
-/// Whether the store may in fact contain the metadata in `mark`, and the check failed only because
-/// this controller has lost its leadership and compared with a stale epoch.
+/// Whether a conflict with `mark` (the newest metadata that a server has seen) may be a false
+/// alarm. That happens if this controller has lost its leadership and compares with a stale epoch.
 fn may_be_contained(mark: &Mark, store: StoreState<'_>) -> bool {
     let was_loaded = store.start.is_some_and(|start| mark.position.offset < start.offset);
     mark.position.epoch > store.position.epoch && (was_loaded || mark.digest == digest(store.image))

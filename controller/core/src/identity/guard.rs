@@ -30,7 +30,7 @@ pub struct StoreGuard {
 #[derive(Debug, Default)]
 struct State {
     evidence: Evidence,
-    /// The start of this controller's latest term.
+    /// Identifies this controller's latest term as leader, and the metadata offset where it began.
     start: Option<TermStart>,
     conflict: Option<StoreConflict>,
     /// Whether another ZooKeeper client has edited the store during the latest term.
@@ -42,7 +42,8 @@ impl StoreGuard {
         Self { publication, connections, state: Mutex::default(), disputed: Notify::new() }
     }
 
-    /// Checks a store that was just loaded, before anything is published or written.
+    /// Checks that the metadata just loaded from the store is consistent with what the servers have
+    /// seen. A new leader calls this before it publishes or writes anything.
     pub(crate) fn admit(&self, loaded: &Snapshot, start: TermStart) -> Result<(), Conflict> {
         let mut state = self.lock();
         (state.start, state.edited) = (Some(start), false);
@@ -58,8 +59,8 @@ impl StoreGuard {
         self.disputed.notified().await;
     }
 
-    /// Decides whether the term must end after a server reported a conflict. No commit may be in
-    /// flight.
+    /// Rechecks the committed metadata after a server reported conflicting metadata. On an error,
+    /// this controller must stop being active. No commit may be in flight.
     pub(crate) fn review(&self, committed: &Snapshot) -> Result<(), Conflict> {
         let mut state = self.lock();
         let start = state.start;
@@ -67,10 +68,10 @@ impl StoreGuard {
         state.evidence.review(store_state(committed, start), self.connections.count(), check)
     }
 
-    /// Records the published metadata as the newest that this controller has seen (its mark).
+    /// Updates the checkpoint to the metadata that this controller has last published.
     ///
-    /// A controller binds itself only to a store that a broker has accepted. Otherwise a first
-    /// start with a wrong chroot would make it reject the right one.
+    /// The first update waits until a broker has connected. Otherwise a first start with a wrong
+    /// ZooKeeper chroot would make this controller reject the correct chroot later.
     pub(crate) fn advance(&self) {
         let Some(current) = self.publication.current() else { return };
         let mut state = self.lock();
@@ -96,9 +97,9 @@ impl StoreGuard {
             .or_else(|| edited.then(|| EDITED.into()))
     }
 
-    /// Records the newest metadata that the sender has seen (its mark), checks it against the
-    /// store, and adds the result to the response. On a conflict the sender is told that no
-    /// controller is active, so it does not register.
+    /// Compares the metadata summary in a DescribeQuorum request with this controller's metadata,
+    /// and adds the result to `reply`. The summary is kept for later checks. On a conflict, `reply`
+    /// names no active controller, so that the sender does not register.
     pub(crate) fn respond(&self, request: &DescribeQuorumRequest, reply: &mut DescribeQuorumReply) {
         let is_standby = request.report.is_some() && !request.seeks_active;
         if is_standby {
@@ -133,8 +134,9 @@ impl StoreGuard {
         if let Some(conflict) = reports.get(&sent.node_id).and_then(conflict) {
             self.disputed.notify_one();
             reply.active_id = -1;
-            // Report only a conflict with an unrelated history. Any other may just mean that this
-            // controller has lost its leadership, which the driver checks.
+            // Tell the sender of the conflict only if its metadata comes from an unrelated store.
+            // Other conflicts may just mean that this controller is no longer the leader, which
+            // `Driver` checks.
             if conflict.kind.is_unrelated() {
                 let message = conflict.to_string();
                 reply.store_conflict = Some(StoreConflict { message, halted: false });

@@ -66,14 +66,14 @@ impl Monitor {
             if std::mem::replace(&mut generation, hint.generation) != hint.generation {
                 self.guard.set_conflict(None);
             }
-            // Forget the checkpoint if a recovery has abandoned the store that it describes: the
-            // operator may have recovered from an older copy of the metadata.
+            // Reset the checkpoint if `janus mode recover` has replaced the metadata store. The
+            // recovered metadata may be older than the checkpoint, and must not be rejected.
             let mark = self.guard.checkpoint().mark;
             if mark.is_some_and(|it| it.position.epoch.generation < hint.lost_before) {
                 self.guard.set_checkpoint(Checkpoint::default());
             }
-            // A store that cannot be opened elects no leader, so report its conflict here. Manual
-            // edits of the store are left for the leader to report.
+            // Halt if a metadata conflict keeps the store from opening, because no leader will be
+            // elected to report it. Conflicts from manual edits are left to the leader.
             let unopened = self.multiplexer.conflict().filter(|it| it.kind != ConflictKind::Edited);
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
                 self.guard.halt(&conflict);
@@ -106,7 +106,8 @@ impl Monitor {
         }
     }
 
-    /// Polls the leader whenever it is another controller.
+    /// While this controller is a standby, polls the quorum leader to check that their metadata is
+    /// consistent.
     pub(crate) async fn follow_leader(&self, peers: &Peers, ports: &BrokerPorts) -> ! {
         let mut leadership = self.multiplexer.leadership();
         loop {
@@ -136,7 +137,8 @@ impl Monitor {
             if was_checked || is_leader || self.guard.checkpoint().mark.is_none() {
                 continue;
             }
-            // The responses are ignored, because they may describe another store.
+            // Send this controller's metadata summary to all peers. Ignore their responses, which
+            // may describe a different metadata store.
             let reports = peers.others().into_iter().map(|id| async move {
                 if let Ok(mut client) = peers.connect(id).await {
                     self.report(&mut client, peers).await;
@@ -182,8 +184,8 @@ impl Monitor {
         }
         self.checked.notify_one();
         if self.multiplexer.divergence().is_some() {
-            // The checkpoint is updated on a timer, so it may predate the divergence. Report the
-            // metadata in the local raft log instead.
+            // The leader missed that our raft logs have diverged, because the checkpoint that we
+            // sent may be too old. Refresh it from the local log for the next report.
             if accepted && let Ok((position, image)) = self.multiplexer.read().await {
                 let mark = Some(Mark::of(position, &image));
                 self.guard.set_checkpoint(Checkpoint { mark, ..self.guard.checkpoint() });

@@ -10,7 +10,8 @@ use metadata::{BrokerId, ControllerEpoch};
 use metadata_copy::{ImageCopy, Origin};
 use tokio::time::Instant;
 
-/// The limit on copies of the metadata in one round: two for each broker of a very large cluster.
+/// The maximum number of metadata copies that a recovery collects from brokers at a time. It allows
+/// two for each broker of a very large cluster.
 const COPIES_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -72,8 +73,8 @@ impl Collection {
         self.round().iter().flat_map(|it| it.copies.values().cloned()).collect()
     }
 
-    /// Records a broker's log report, and returns each broker's latest one in this controller
-    /// epoch.
+    /// Records a broker's report of its partition logs. Returns the latest report of every broker
+    /// in this controller epoch.
     pub(super) fn report(
         &self,
         epoch: ControllerEpoch,
@@ -92,8 +93,9 @@ impl Collection {
         reports.latest.clone()
     }
 
-    /// Whether the unclean recovery timeout has passed since this broker first reported its logs.
-    /// Elections that involve its unverified replicas then stop waiting for brokers that are down.
+    /// Whether `janus.unclean.recovery.timeout.ms` has passed since this broker first reported its
+    /// logs. After that, elections that involve its possibly truncated replicas stop waiting for
+    /// brokers that are down.
     pub(super) fn has_timed_out(&self, broker: BrokerId) -> bool {
         self.reports().since.get(&broker).is_some_and(|it| it.elapsed() >= self.timeout)
     }

@@ -51,8 +51,8 @@ use crate::watch::{Connections, Publication};
 pub struct ControllerService {
     pub id: ControllerId,
     pub cluster_id: Arc<str>,
-    /// The lease settings for brokers, without the znodes that they must hold: those depend on
-    /// which stores are open.
+    /// The liveness settings sent to brokers. The ephemeral znodes that a broker must create are
+    /// added later, because they depend on which metadata stores are open.
     pub leases: Leases,
     pub requests: mpsc::Sender<Queued>,
     /// The priority queue for the requests of heartbeat handlers.
@@ -72,8 +72,8 @@ pub struct ControllerService {
     pub(crate) collection: Collection,
     pub(crate) access: AccessControl,
     pub(crate) settings: Vec<grpc::Setting>,
-    /// The end of the KRaft log that `janus adopt prepare` read for this controller. `None` if
-    /// there is none, or if the controller had served before this start.
+    /// The log end of the KRaft metadata that `janus adopt prepare` saved for this controller to
+    /// import. `None` if nothing was saved, or if this controller has served before.
     pub(crate) adopted: Option<metadata::adopted::LogEnd>,
 }
 
@@ -106,7 +106,7 @@ impl BrokerLookups {
 /// Why the driver returned no result for a request.
 pub(crate) enum RequestError {
     NotActive,
-    /// The queue is full.
+    /// The controller's request queue is full.
     Busy,
 }
 
@@ -266,7 +266,8 @@ impl grpc::controller_server::Controller for ControllerService {
             // End a broker's stream at once, so that it looks for the next controller. The leader
             // of a mode switch's target store instead waits to learn whether the switch committed.
             let left = if is_broker { None } else { multiplexer.progress().left().await };
-            // Send the last image's fingerprint, so that the target's leader can verify its copy.
+            // After a mode switch, send the hash of the final metadata, so that the leader of the
+            // new store can verify what it has copied.
             let last = left.as_ref().and_then(|_| publication.newest());
             let fingerprint = last.map(|last| last.image.fingerprint.value());
             let left = left.map(|mode| serde_json::to_string(&mode).expect("a record is JSON"));
@@ -296,7 +297,8 @@ impl grpc::controller_server::Controller for ControllerService {
         let QuorumState { mode, committed_offset, members, zookeeper_connect } =
             self.multiplexer.state();
         let described = self.publication.current().filter(|_| !seeks_active);
-        // Omit the observers if a standby asks (its request has a report): it does not use them.
+        // Omit the quorum's observers for a standby controller, which does not use them. A standby
+        // is recognized by the `report` field of its request.
         let observed = described.as_ref().filter(|_| request.report.is_none());
         let mut reply = DescribeQuorumReply {
             observers: observed
@@ -521,8 +523,8 @@ impl ControllerService {
         };
         recorder::record(Event::Heartbeat { broker: id });
         if let Some(revival) = self.heartbeats.beat(&beat, published.offset) {
-            // The response renews the broker's lease as of the offset that it carries. That offset
-            // must include any pending fencing of the broker, so wait for the current decisions.
+            // The session had expired, so wait for pending commits, which may fence the broker. The
+            // response renews the broker's lease, so its metadata offset must cover that fencing.
             self.decide(&self.urgent, Vec::new()).await.ok()?;
             self.heartbeats.decided(id, revival);
         }
@@ -550,8 +552,9 @@ impl ControllerService {
         self.reply(id, epoch, false)
     }
 
-    /// Decides and commits one command for a heartbeat. Returns `None` if this controller is not
-    /// active, and `Some(None)` if the command was rejected or must wait for the next heartbeat.
+    /// Commits a command that a heartbeat triggered, and returns its metadata offset. Returns
+    /// `None` if this controller is not active, and `Some(None)` if the command was rejected or the
+    /// queue is full.
     async fn apply(&self, command: Command) -> Option<Option<Offset>> {
         recorder::record(Event::Requested { cause: crate::events::cause_of(&command) });
         let name = format!("{command:?}");

@@ -27,7 +27,7 @@ use crate::switch::progress::{Prepared, Step};
 
 /// The timeout for checking a target store.
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
-/// The extra time that another controller gets to return the result of its check.
+/// The extra time, beyond `CHECK_DEADLINE`, for a peer to report its check of the target store.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 pub(super) const ONE_STORE: &str = "this controller does not support changing its metadata store";
 
@@ -298,8 +298,8 @@ fn absent_brokers(image: &ClusterImage, prepared: &Prepared) -> Option<String> {
     ))
 }
 
-/// The requested target store. A raft target is always a new group, because the previous one may
-/// have lost its majority.
+/// Returns the metadata store that `request` asks to switch to. A switch to raft always creates a
+/// new raft group, because an earlier group may have lost its majority.
 fn next_store(request: &ChangeModeRequest, image: &ClusterImage) -> Result<Store, Status> {
     match request.to.as_str() {
         "raft" => {

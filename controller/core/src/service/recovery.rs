@@ -183,8 +183,8 @@ impl ControllerService {
             let partitions = if is_overdue { &mut overdue } else { &mut waiting };
             partitions.insert((topic_id, partition.id.partition));
         }
-        // After the timeout, wait only for the last known ELR and for connected brokers: they may
-        // still be recovering their logs, and will report.
+        // Elections that are past the unclean recovery timeout wait only for the last known ELR and
+        // for connected brokers, which may still be recovering their logs.
         let mut connected = reports.clone();
         connected.retain(|id, _| {
             image.brokers.get(id).is_some_and(|it| self.connections.is_connected(*id, it.epoch))
@@ -282,7 +282,8 @@ impl ControllerService {
     }
 }
 
-/// Commits the first records of a new quorum, and moves this controller there.
+/// Creates a raft quorum with this controller as its only voter, commits the recovered `records` to
+/// it, and makes it this controller's metadata store.
 async fn bootstrap(
     multiplexer: &StoreMultiplexer,
     mut records: Vec<Record>,
@@ -294,7 +295,7 @@ async fn bootstrap(
     records.push(Record::Mode(ModeRecord { generation, serves, next: None, left_at_ms: 0 }));
     let quorum = stores.open(&home, generation).await?;
     let written = timeout(BOOTSTRAP_TIMEOUT, write(&*quorum, &records)).await;
-    // Close the new store. The multiplexer reopens it like any other.
+    // Close the new raft store, because `move_to` below causes it to be opened again.
     quorum.close().await;
     written.map_err(|_| StoreError::unavailable("timed out waiting for the new quorum"))??;
     multiplexer.move_to(Hint { generation, home, target: None, lost_before: generation });

@@ -120,8 +120,9 @@ impl ControllerService {
         })
     }
 
-    /// Waits until each broker that these commands rely on has sent a heartbeat or is fenced, which
-    /// takes at most a session. The ISR still lists a broker that has just lost its data.
+    /// Before reassignments delete replicas, waits until each remaining ISR member has sent a new
+    /// heartbeat or is fenced, because the ISR may list a broker that has just lost its data. This
+    /// takes at most one session timeout.
     async fn confirm_remaining_replicas(&self, commands: &[Command]) {
         let since = Instant::now();
         while let Some(published) = self.publication.current() {
@@ -148,8 +149,9 @@ impl ControllerService {
     }
 }
 
-/// The ISR members that stay if a reassignment deletes replicas without waiting for a new one to
-/// catch up. Empty for any other command. Even a replica outside the ISR may have the last copy.
+/// If `command` is a reassignment that deletes replicas at once, returns the ISR members that it
+/// keeps. Otherwise returns none. Deleting an out-of-sync replica counts too, because that replica
+/// may hold the only surviving data.
 fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> {
     let Command::ReassignPartition { partition, replicas } = command else { return Vec::new() };
     let Some(partition) = image.partitions.get(partition) else { return Vec::new() };
@@ -165,8 +167,8 @@ fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> 
     }
 }
 
-/// Encodes an outcome with only its first partition, since all of them may not fit into a message,
-/// and without ACLs, credentials, and records that the sender cannot decode.
+/// Encodes a command's outcome for the response. To fit into a gRPC message, only the first
+/// partition record is kept. ACLs, credentials and records too new for `sender` are omitted.
 fn brief(outcome: Outcome, sender: Level) -> Bytes {
     let outcome = outcome.map(|mut records| {
         let mut partitions = 0;

@@ -44,8 +44,8 @@ const RELOAD_BACKOFF: Duration = Duration::from_millis(200);
 const RESTART_BACKOFF: Duration = Duration::from_millis(500);
 /// How long to wait for the copy task to finish once the target serves.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for the active controller's last message after seeing the commit record in the
-/// source. The fingerprint in that message saves reading the whole source.
+/// How long to wait for the active controller's last message once the mode switch is committed.
+/// That message has a hash of the metadata, which saves rereading the old store for comparison.
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The task that copies the metadata during one term of the target store's leader.
@@ -53,7 +53,7 @@ pub(super) struct Copy {
     pub(super) target: Arc<Opened>,
     pub(super) epoch: ControllerEpoch,
     pub(super) source: Arc<Opened>,
-    /// A recovery has declared the stores of all generations below this one lost.
+    /// Metadata stores with a generation number below this were abandoned by `janus mode recover`.
     pub(super) lost_before: u32,
     /// The leader and epoch of the source store.
     pub(super) active: watch::Receiver<Leadership>,
@@ -62,11 +62,11 @@ pub(super) struct Copy {
     pub(super) progress: Arc<Progress>,
 }
 
-/// How much of the target has been verified since it was loaded.
+/// Which checks the target store of a mode switch has passed since it was loaded.
 #[derive(Clone, Copy, PartialEq)]
 enum Verified {
     Nothing,
-    /// The target was checked to hold nothing that the switch must not overwrite.
+    /// The existing contents of the target store are safe to overwrite.
     Ownership,
     /// The complete copied metadata was read back from the target and matched.
     Copy,
@@ -127,7 +127,7 @@ impl Copy {
     }
 
     fn serves(&self, copy: &ClusterImage) -> bool {
-        // Ignore a mode record from an earlier generation of this store.
+        // Ignore a mode record that is left over from an earlier use of the target store.
         let now = |mode: &Arc<ModeRecord>| mode.generation == self.target.generation;
         copy.mode.as_ref().is_some_and(|mode| now(mode) && mode.serves.is(&self.target.store))
     }
@@ -269,7 +269,8 @@ impl Copy {
         }
     }
 
-    /// Writes the received image to the target, and confirms it to the active controller.
+    /// Writes the active controller's metadata to the target store of the mode switch, and reports
+    /// the copied position to the active controller.
     async fn catch_up(
         &self,
         copy: &mut ClusterImage,
@@ -293,12 +294,13 @@ impl Copy {
         if copy.fingerprint != sent.image.fingerprint {
             let reason = "the target store contains metadata that the source does not; cancel with `janus mode abort`";
             self.progress.report_problem(reason.into());
-            // Do not confirm the copy, or the active controller would repeatedly pause changes for
-            // a switch that cannot complete.
+            // Do not report the target store as caught up, or the active controller would keep
+            // pausing metadata changes for a mode switch that cannot complete.
             return Ok(());
         }
         if *verified != Verified::Copy {
-            // Verify before the first confirmation, while the source still accepts changes.
+            // Verify the target store before first reporting it as caught up, so that this read
+            // happens before metadata changes are paused.
             self.read_back(copy).await?;
             *verified = Verified::Copy;
             Step::Copied.reached(self.target.generation);
@@ -317,8 +319,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Writes the received image to the target, unless it is older than what the target holds or
-    /// belongs to a switch to another store.
+    /// Writes the active controller's metadata (`sent`) to the target store. Skips metadata that is
+    /// older than the target's, or that belongs to a mode switch to a different store.
     async fn write(&self, copy: &mut ClusterImage, sent: &SourceImage) -> Result<(), CommitError> {
         let Some(mode) = sent.image.mode.as_deref() else { return Ok(()) };
         let copied = copy.copied.unwrap_or_default();
@@ -333,15 +335,16 @@ impl Copy {
         Ok(())
     }
 
-    /// Makes the copy equal to `image`, which is at `position` in the source.
+    /// Commits the difference between `copy` (the target store's contents) and `image` to the
+    /// target store. Also records `position`, the position of `image` in the source store.
     async fn write_delta(
         &self,
         copy: &mut ClusterImage,
         image: &ClusterImage,
         position: Position,
     ) -> Result<(), CommitError> {
-        // Write the mode record first, so that the target is marked as not serving. Write the
-        // source position last, so that a partly written delta does not count as progress.
+        // Write `Record::Mode` first, because it marks the target store as not yet in use. Write
+        // `Record::Copied` last, so that a partly written delta does not count as copied.
         let (first, rest): (Vec<_>, Vec<_>) = copy
             .delta(image)
             .into_iter()
@@ -390,15 +393,15 @@ impl Copy {
         if finished.fingerprint == source.fingerprint {
             return Ok(());
         }
-        // Keep a raft target that lacks only the source's last commit. Any other difference comes
-        // from a manual edit of the source's znodes, since a raft log cannot be edited.
+        // Do not rewrite a raft target that has copied all but the source's final commit. A raft
+        // log cannot be edited, so the mismatch must come from a manual edit in ZooKeeper.
         let is_complete = copy.copied.is_some_and(|copied| copied.offset + 1 == position.offset);
         if is_complete && matches!(self.target.store, Store::Raft { .. }) {
             warn!("Ignoring changes that another client made to the source store");
             return Ok(());
         }
-        // Restore the mode record of a switch in progress, so that the target does not serve before
-        // it has all the metadata.
+        // Mark the mode switch as still in progress in the metadata to be copied, so that the
+        // target store is not used before it is complete.
         source.apply(&Record::Mode(ModeRecord {
             generation: self.source.generation,
             serves: self.source.store.clone(),
@@ -416,9 +419,8 @@ impl Copy {
         self.read_back(&source).await
     }
 
-    /// Checks that the target was never the active store, or the source would lack the changes made
-    /// there. All controllers must confirm this, because any of them may be the only one that
-    /// knows.
+    /// Checks that the cluster has never used the target store, because copying over it again would
+    /// lose the changes made there. Every controller must confirm this, since only one may know.
     async fn check_never_served(&self, source: &ClusterImage) -> Result<(), CommitError> {
         for controller in source.controllers.values() {
             if controller.id == self.peers.me {
@@ -439,13 +441,14 @@ impl Copy {
         Ok(())
     }
 
-    /// Reports a problem in `janus mode status`. The returned error makes the copy start over.
+    /// Shows `problem` in `janus mode status`, and returns an error that restarts the copying.
     fn blocked(&self, problem: String) -> CommitError {
         self.progress.report_problem(problem.clone());
         CommitError::Unavailable(problem)
     }
 
-    /// Writes the source's commit record to the target, which makes the target serve.
+    /// Completes the mode switch by writing `mode`, already committed in the source store, to the
+    /// target store. The cluster uses the target store from then on.
     async fn take_over(&self, mut copy: ClusterImage, mode: ModeRecord) -> Result<(), CommitError> {
         let generation = mode.generation;
         let mut records = vec![Record::Mode(mode)];

@@ -33,7 +33,7 @@ pub(crate) struct Freeze {
 #[derive(Clone, Copy, Debug)]
 struct FreezeStart {
     at: Instant,
-    /// The start time in milliseconds since the Unix epoch.
+    /// When the pause in metadata changes began, in milliseconds since the Unix epoch.
     wall_ms: i64,
 }
 
@@ -47,8 +47,9 @@ impl Freeze {
         self.began.map(|began| began.at + FREEZE_TIMEOUT).or(self.not_before)
     }
 
-    /// Starts or ends the freeze. Returns the record that commits the switch once the target store
-    /// holds everything in `committed`. `idle` means that no other commit is in flight.
+    /// Pauses or resumes metadata changes for a mode switch. Once the target store has all of
+    /// `committed`, returns the record that commits the switch. `idle` means that no other commit
+    /// is in flight.
     pub(crate) fn next(
         &mut self,
         committed: &Snapshot,

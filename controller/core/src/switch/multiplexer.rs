@@ -48,12 +48,12 @@ struct Inner {
     leadership: watch::Sender<Leadership>,
     lease_holders: watch::Sender<Option<BTreeSet<BrokerId>>>,
     progress: Arc<Progress>,
-    /// The metadata location that a recovery last requested, to move to a new store or to abandon
-    /// older ones.
+    /// The latest request from `janus mode recover`: which metadata store to use, and which older
+    /// stores to abandon.
     requested_hint: watch::Sender<Option<Hint>>,
 }
 
-/// The open stores, which readers see change together.
+/// The open metadata stores, kept in one value so that they are updated atomically.
 struct State {
     /// Which store holds the metadata, and which one is the target of a switch.
     hint: Hint,
@@ -66,11 +66,11 @@ struct State {
 /// An open metadata store.
 pub(crate) struct Opened {
     pub(crate) store: Store,
-    /// The generation in which the store serves or will serve.
+    /// The store's generation number, which increases with every mode switch or recovery.
     pub(crate) generation: u32,
     pub(crate) quorum: Arc<dyn Quorum>,
-    /// The final image that this controller wrote as the target's leader. It saves loading the
-    /// store when this controller becomes active.
+    /// The metadata that this controller copied into this store in a mode switch. It is cached so
+    /// that the controller need not load the store when it becomes active.
     pub(super) written: Mutex<Option<(ControllerEpoch, Offset, ClusterImage)>>,
     /// Whether the store is being closed deliberately, as opposed to having failed.
     closing: AtomicBool,
@@ -150,8 +150,8 @@ impl StoreMultiplexer {
         self.0.lease_holders.subscribe()
     }
 
-    /// The leases that brokers must hold for `image`: `base`, the znodes of the serving store, and
-    /// those of the target of a switch.
+    /// Returns the liveness settings for brokers: `base`, plus the ephemeral znodes that they must
+    /// create in the current metadata store and in the target store of any mode switch.
     pub(crate) fn leases(&self, base: &Leases, image: &ClusterImage) -> Leases {
         let mut leases = Leases { znodes: self.znodes(), ..base.clone() };
         let next = image.mode.as_ref().and_then(|mode| mode.next.as_ref());
@@ -187,7 +187,8 @@ impl StoreMultiplexer {
             .expect("this holds its sender");
     }
 
-    /// Follows the metadata from store to store. Returns if the serving store stops unexpectedly.
+    /// Opens and closes metadata stores as mode switches and recoveries require. Returns only if
+    /// the current store stops unexpectedly.
     pub(crate) async fn run(&self, peers: &Peers, publication: &Arc<Publication>) {
         EventLoop::new(self, peers, publication).run().await;
     }

@@ -44,7 +44,7 @@ pub struct Progress {
     report: Mutex<Report>,
 }
 
-/// The part of the progress that the active controller acts on.
+/// The mode switch state from which the active controller decides when to commit the switch.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     /// The latest confirmation from the target store's leader of how far it has copied the
@@ -54,15 +54,15 @@ pub(crate) struct State {
     pub(crate) leaving: Leaving,
 }
 
-/// The brokers that would stay alive if the target store served now.
+/// Which brokers are ready for a mode switch, and so would not be fenced if it completed now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Prepared {
-    /// This controller has not opened the target yet.
+    /// Readiness is unknown, because this controller has not opened the target store yet.
     #[default]
     Unknown,
-    /// The target has no broker leases, so all brokers are ready.
+    /// All brokers are ready, because the target store does not require broker znodes.
     All,
-    /// Only these brokers hold a lease in the target.
+    /// Only these brokers are ready: they have an ephemeral znode in the target ensemble.
     Only(BTreeSet<BrokerId>),
 }
 
@@ -71,9 +71,9 @@ pub(crate) enum Prepared {
 pub(crate) enum Leaving {
     #[default]
     No,
-    /// The commit is in flight.
+    /// The record that commits the mode switch is being written, and the outcome is not known yet.
     Unknown,
-    /// The record is committed.
+    /// The mode switch was committed in the source store with this record.
     Left(ModeRecord),
 }
 
@@ -82,11 +82,11 @@ pub(crate) enum Leaving {
 pub(crate) struct Report {
     pub(crate) records_copied: u64,
     pub(crate) problem: String,
-    /// The generation of the store that this controller has just activated. It is cleared at the
-    /// first response to a command.
+    /// The generation of the metadata store that this controller has just switched to. It is set
+    /// until the first response to a command, which ends the pause measured in `freeze`.
     taken_over: Option<u32>,
-    /// The generation of the last switch and how long it paused metadata changes, in milliseconds,
-    /// if this controller activated the target store.
+    /// The new store's generation, and the milliseconds for which the last mode switch paused
+    /// metadata changes. Set only on the controller that completed the switch.
     pub(crate) freeze: Option<(u32, i64)>,
     /// The number of requests that were queued when this controller committed the switch.
     pub(crate) queued: usize,
@@ -111,8 +111,8 @@ impl Progress {
         self.state.send_modify(|state| state.leaving = leaving);
     }
 
-    /// Returns the record that commits the switch if this controller wrote one, first waiting for
-    /// the outcome if that write is in flight.
+    /// Returns the record with which this controller committed a mode switch, if it did. Waits if
+    /// that record is still being written.
     pub(crate) async fn left(&self) -> Option<ModeRecord> {
         let mut state = self.subscribe();
         let known = state.wait_for(|state| !matches!(state.leaving, Leaving::Unknown)).await;

@@ -7,7 +7,7 @@ use grpc::MetadataBatch;
 
 use crate::epoch;
 
-/// Why the stream must be opened again.
+/// An error after which the metadata stream from the active controller must be reopened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StreamError {
     #[error(transparent)]
@@ -16,7 +16,7 @@ pub(super) enum StreamError {
     Fingerprint,
 }
 
-/// The image after the last complete update.
+/// The active controller's metadata image, as of the last complete update on its stream.
 #[derive(Default)]
 pub(super) struct SourceImage {
     pub(super) image: ClusterImage,

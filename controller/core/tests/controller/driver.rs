@@ -169,7 +169,8 @@ async fn a_session_ends_nine_seconds_after_the_last_heartbeat() {
     }
     let fenced = running.until(|image| is_fenced(image, 1)).await;
     let silent_for = started.elapsed() - 10 * INTERVAL;
-    // No broker is sending heartbeats, so the session is extended by one interval.
+    // Expect fencing one heartbeat interval late: sessions are extended when all brokers are
+    // silent.
     let due = SESSION + INTERVAL;
     assert!(silent_for >= due && silent_for < due + INTERVAL / 20, "{silent_for:?}");
     assert_eq!(fenced.image.brokers[&1].epoch, epoch);
@@ -219,7 +220,7 @@ async fn brokers_outside_the_live_set_are_fenced() {
     assert_eq!(started.elapsed(), Duration::ZERO);
     assert_eq!((leader(&image, "orders"), is_fenced(&image, 3)), (None, false));
 
-    // Broker 2 returns, but leaves the live set again before its unfencing is committed.
+    // Broker 2 comes back and dies again before it is unfenced, so it must be fenced once more.
     assert!(live.send_if_modified(|live| live.insert(2)));
     assert!(live.send_if_modified(|live| live.remove(&2)));
     let epoch = image.brokers[&2].epoch;

@@ -98,7 +98,7 @@ async fn a_controller_that_only_missed_an_election_serves_when_it_is_elected_aga
     assert_eq!(describe(&controller, Some((1, &mark))).await.active_id, 101);
 }
 
-/// A second store for the same controllers, led by `leader`, with the same metadata at offset 1.
+/// Copies the metadata of `ensemble` into a new store in a single commit, with `leader` elected.
 async fn copy_of(ensemble: &Ensemble, leader: i32) -> Ensemble {
     let copy = Ensemble { endpoints: ensemble.endpoints.clone(), ..Ensemble::new() };
     let (_, image) = ensemble.store.load().await.unwrap();
@@ -123,7 +123,8 @@ async fn a_standby_whose_replica_has_diverged_stops_the_active_controller() {
     let Position { epoch, offset } = current_mark(&ensemble).await.position;
     let other =
         [Record::Topic(Topic { name: "other".into(), id: Uuid::from_u128(77), partitions: 0 })];
-    // Commit a few extra times, to also reach the offset of the standby's registration.
+    // Commit until this diverged store passes the leader's offset. The extra commits allow for the
+    // standby's registration, which advances that offset.
     for _ in 0..offset + 4 {
         replica.store.commit(epoch, &other).await.unwrap();
     }
@@ -143,7 +144,7 @@ async fn a_standby_that_rejects_its_leader_stops_it_without_a_checkpoint() {
     let (ensemble, active, _broker) = with_topic().await;
     let divergence = Some(ConflictKind::Forked.because("the logs differ"));
     let replica = Ensemble { divergence, ..copy_of(&ensemble, 101).await };
-    // The replica has a change from a term that the leader never saw.
+    // Make the standby's store diverge: add a topic in a term that the active controller never saw.
     let other =
         Record::Topic(Topic { name: "other".into(), id: Uuid::from_u128(77), partitions: 0 });
     replica.store.commit(replica.store.elect(101), &[other]).await.unwrap();

@@ -54,8 +54,8 @@ fn a_heartbeat_after_session_expiry_waits_for_pending_decisions() {
     sessions.expire(9000);
     let first = sessions.beat(&beat(1, 10, 100), 100, 9100).expect("it had run out");
     assert_eq!(sessions.beat(&beat(1, 10, 100), 100, 9101), Some(first));
-    // The session expires and is renewed again. Completing the first renewal's pending decisions
-    // must not complete the second's.
+    // Let broker 1's session expire and renew it a second time. Calling `decided` for the first
+    // renewal must leave the second one pending.
     sessions.beat(&beat(2, 11, 100), 100, 18_000);
     sessions.expire(18_200);
     let second = sessions.beat(&beat(1, 10, 100), 100, 18_300).expect("it had run out");
@@ -102,7 +102,8 @@ fn brokers_get_one_more_interval_after_a_controller_stall() {
     sessions.expire(60_000);
     assert_eq!(sessions.live(), BTreeSet::from([1, 2]));
     sessions.beat(&beat(1, 10, 100), 100, 60_100);
-    // The process is paused again. Broker 2 has used its extension, and broker 1 has not.
+    // The controller is paused again. Only broker 1 has sent a heartbeat since the first pause, so
+    // only its session is extended again.
     sessions.expire(90_000);
     assert_eq!(sessions.live(), BTreeSet::from([1]));
 }

@@ -113,7 +113,7 @@ async fn another_clusters_requests_are_rejected() {
         ..Default::default()
     };
     assert_eq!(client.submit(garbage(1)).await.unwrap_err().code(), Code::InvalidArgument);
-    // A command in a newer format fails alone.
+    // A command in an unknown, newer format gets its own error, without failing the whole request.
     let outcomes = client.submit(garbage(0xff)).await.unwrap().into_inner().outcomes;
     let outcome = codec::decode_outcome(&outcomes[0]).unwrap();
     assert!(matches!(outcome, Err(ControlError::UnsupportedVersion(_))), "{outcome:?}");
@@ -297,7 +297,8 @@ async fn a_heartbeat_does_not_wait_behind_commands() {
     let first = [create_topic("first", vec![1])];
     let first = tokio::spawn(async move { submit(&mut client, &first).await.unwrap() });
     ensemble.store.waiting.subscribe().wait_for(|waiting| *waiting == 1).await.unwrap();
-    // These fill a batch. If the heartbeat goes first, the last command moves to the next batch.
+    // Queue exactly one full batch of commands. If the heartbeat is given priority, it pushes the
+    // last command into the next batch.
     let topics: Vec<_> = (0..BATCH_COMMANDS_MAX)
         .map(|index| create_topic(&format!("topic-{index}"), vec![1]))
         .collect();
@@ -388,7 +389,7 @@ async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
     }
     for broker in [&mut dying, &mut returning] {
         broker.disconnect();
-        // Wait until this broker's probe is running.
+        // Wait until the controller has started probing the disconnected broker's port.
         broker.reached_by(1).await;
     }
     // Reconnecting cancels this broker's probe. The only later event is the result of the other
@@ -426,7 +427,8 @@ async fn a_restarted_broker_replaces_its_dead_incarnation() {
     let mut impostor = controller.broker(1).await;
     assert_eq!(impostor.try_register().await, Err(ControlError::DuplicateBrokerRegistration(1)));
 
-    // The new process holds the port before the controller notices that the old one has exited.
+    // Simulate a fast restart: the new broker process takes over the port before the controller
+    // notices that the old process has exited.
     let mut restarted = controller.broker(1).await;
     restarted.port = broker.port;
     restarted.listener = broker.listener.take();
@@ -465,7 +467,7 @@ async fn a_leaving_broker_hands_over_its_partitions_first() {
     staying.beat(false, false).await;
     let reply = leaving.beat(false, true).await;
     assert!(reply.may_shutdown && reply.fenced);
-    // A retry gets the same result, in case the response was lost.
+    // A retried heartbeat also permits the shutdown, in case the first response was lost.
     assert!(leaving.beat(false, true).await.may_shutdown);
     staying.until(|image| image.brokers[&1].fenced).await;
 }

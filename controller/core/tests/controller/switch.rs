@@ -55,8 +55,8 @@ fn initial_store() -> Store {
 }
 
 impl World {
-    /// Makes the controllers of `others` reachable, after a first query of the peers has missed
-    /// them.
+    /// Waits until a controller has looked up its peers once, then adds the controllers of `others`
+    /// to the peers that later lookups find.
     async fn reach(&self, others: &Self) {
         self.peer_lookups.subscribe().wait_for(|peer_lookups| *peer_lookups > 0).await.unwrap();
         let others = others.endpoints.lock().unwrap().clone();
@@ -73,7 +73,7 @@ impl World {
         stores.entry((name, generation)).or_insert_with(new).clone()
     }
 
-    /// The newest store, once `controllers` have it open.
+    /// Waits until `controllers` controllers have opened a store, then returns the newest store.
     async fn newest(&self, controllers: usize) -> Arc<GatedStore> {
         self.opened.subscribe().wait_for(|opened| *opened >= controllers).await.unwrap();
         let stores = self.stores.lock().unwrap();
@@ -446,7 +446,7 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
     let mut notified = world.start(101, &mut running).await;
     let lost = world.store(&initial_store(), FIRST_GENERATION);
-    // The lost store comes back just as the operator abandons it.
+    // The lost metadata store comes back online just as the operator's recovery abandons it.
     lost.elect(101);
     until(&mut notified, |reply, _| reply.active).await;
     let request = GiveUpStoresRequest { cluster_id: CLUSTER.into(), before_generation: 3 };
@@ -475,7 +475,8 @@ fn ensemble() -> Store {
     Store::ZooKeeper { connect: "zk1:2181".into() }
 }
 
-/// Stops all controllers at the commit point of a switch, and gives the target these contents.
+/// Simulates data loss in the target store of a mode switch. Stops all controllers, commits the
+/// switch in the source store, and fills the target with the records that `contents` returns.
 async fn lose_the_copy(
     controllers: &[ControllerId],
     contents: impl Fn(Vec<Record>) -> Vec<Record>,
@@ -567,8 +568,8 @@ async fn a_complete_raft_copy_outweighs_an_edited_source() {
     let offset = source.commit(epoch, &records).await.unwrap();
     records.push(Record::Copied(Position { epoch, offset }));
     target.commit(target.elect(101), &records).await.unwrap();
-    // Simulate a manual edit of the source, which has no offset of its own, by removing the topic
-    // in the commit that completes the switch.
+    // Simulate a manual deletion of the topic in ZooKeeper. Such an edit does not advance the
+    // metadata offset, so put it in the commit that completes the switch.
     let left = ModeRecord { generation: 2, serves: raft.clone(), next: None, left_at_ms: 1 };
     source
         .commit(epoch, &[Record::TopicRemoved("orders".into()), Record::Mode(left)])

@@ -16,7 +16,7 @@ fn topic(name: &str, partitions: i32) -> Vec<Record> {
     (0..partitions).map(partition).chain([Record::Topic(topic)]).collect()
 }
 
-/// A publication and the image that it has published last.
+/// A fake controller that publishes metadata images to the streams under test.
 #[derive(Default)]
 struct Source {
     publication: Publication,
@@ -125,7 +125,8 @@ fn a_broker_that_reconnects_soon_gets_a_delta() {
     assert!(!broker.update().unwrap().full);
     assert_eq!(broker.image, source.image);
 
-    // Even if nothing has changed, the broker receives the epoch and the leases.
+    // An up-to-date broker still gets an empty update, with the controller epoch and lease
+    // settings.
     broker = Broker { image: broker.image.clone(), ..source.stream(Some((EPOCH, 3))) };
     let batch = broker.update().unwrap();
     assert!(!batch.full && codec::decode_records(&batch.records).unwrap().is_empty());

@@ -29,12 +29,13 @@ use crate::switch::copy::{Copy, Copying};
 use crate::switch::progress::Prepared;
 use crate::watch::Publication;
 
-/// The backoff before retrying a failed step.
+/// The backoff before retrying a failed operation, such as opening a metadata store.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// How often the peers are asked which store holds the metadata, while no controller is active.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the peers are asked which store holds the metadata, while a controller is active. Even
-/// a leader asks: an ensemble that the cluster has left elects whichever controller returns to it.
+/// How often to ask the other controllers which metadata store is current, while a controller is
+/// active. The leader asks too, because it may have been elected in a ZooKeeper ensemble that the
+/// cluster no longer uses.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 enum Event {
@@ -49,14 +50,14 @@ enum Event {
     CopyFailed,
 }
 
-/// What has happened in an open store.
+/// An event from an open metadata store.
 enum Change {
     LeadershipOrLeases,
     Mode,
     Stopped,
 }
 
-/// The result of a step's I/O.
+/// The result of a finished [`Step`], such as opening or closing a metadata store.
 enum Completed {
     CopyFinished(Hint),
     Persisted(Hint),
@@ -67,10 +68,10 @@ enum Completed {
     TargetOpened(Arc<Opened>),
 }
 
-/// The step in progress.
+/// A [`Step`] whose I/O is in progress, such as opening a metadata store.
 struct Running<'a> {
     io: BoxFuture<'a, Result<Completed, StoreError>>,
-    /// Whether the step only reads, and so may be cancelled.
+    /// Whether `io` has no side effects, and so is safe to cancel.
     is_read_only: bool,
 }
 
@@ -123,11 +124,11 @@ pub(super) struct EventLoop<'a> {
     requested_hint: watch::Receiver<Option<Hint>>,
     /// The last newer metadata location that a peer reported, kept in case persisting it fails.
     peer_hint: Option<Hint>,
-    /// The metadata location that is saved on disk, or `None` after a failed write.
+    /// The on-disk record of which metadata stores to open, or `None` if writing it failed.
     persisted: Option<Hint>,
-    /// The stores that will be open when the current sequence of steps is complete.
+    /// The metadata stores that this loop is in the process of opening or switching to.
     goal: Option<Hint>,
-    /// Whether an event has occurred that requires choosing `goal` again.
+    /// Whether to recompute `goal`, the metadata stores that should be open, after a new event.
     is_goal_outdated: bool,
     running: Option<Running<'a>>,
     retry_at: Option<Instant>,
@@ -226,11 +227,12 @@ impl<'a> EventLoop<'a> {
     fn publish(&self) {
         let shared = self.shared;
         let mut leadership = *self.home.leadership.borrow();
-        // Publish no leader for a store that a recovery abandoned: it may come back with a leader
-        // that is unaware of the recovery.
+        // Hide the leader of a metadata store that `janus mode recover` has replaced. The old store
+        // may come back online and elect a leader that is unaware of the recovery.
         let is_abandoned = self.home.opened.generation < shared.state.borrow().hint.lost_before;
         leadership.leader.take_if(|_| is_abandoned || self.home.has_stopped);
-        // Publish the brokers first, because a newly elected controller acts on them.
+        // Publish which brokers have a znode before publishing the leader, because a newly elected
+        // controller uses that set to fence brokers.
         send_if_changed(&shared.lease_holders, self.home.lease_holders());
         send_if_changed(&shared.leadership, leadership);
         shared.progress.set_prepared(match &self.target {
@@ -239,7 +241,8 @@ impl<'a> EventLoop<'a> {
         });
     }
 
-    /// Starts the next step, if one is due.
+    /// Starts the next operation needed to open or close metadata stores, unless one is running or
+    /// is waiting for a retry.
     fn advance(&mut self) {
         // Cancel an outdated read-only step, so that an unreachable target store does not delay an
         // abort or a recovery.
@@ -253,7 +256,7 @@ impl<'a> EventLoop<'a> {
                 Some(step) => return self.start(step, goal),
                 None => {}
             }
-            // The stores have changed, so the last reported problem is obsolete.
+            // Clear the problem shown by `janus mode status`, which concerned the previous stores.
             self.shared.progress.report().problem.clear();
         }
         let goal = self.choose_goal();
@@ -263,7 +266,8 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Combines what the open stores, the peers and a recovery say about the metadata's location.
+    /// Determines which metadata stores should be open, from the mode records in the open stores,
+    /// the other controllers' responses, and any recovery request.
     fn choose_goal(&mut self) -> Hint {
         self.is_goal_outdated = false;
         let (home, target) = (self.home.mode(), self.target.as_mut().and_then(Watched::mode));
@@ -310,7 +314,8 @@ impl<'a> EventLoop<'a> {
             }
             Step::ReplaceHome => self.perform(async move {
                 log_move(&goal);
-                // Close the old store first: its session must end before a new one begins.
+                // Close the old store first, so that its session ends before the new store starts
+                // one.
                 home.close().await;
                 let quorum = stores.open(&goal.home_to_open(), goal.generation).await?;
                 Ok(Completed::HomeOpened(Opened::new(goal.home, goal.generation, quorum)))
@@ -368,7 +373,8 @@ impl<'a> EventLoop<'a> {
         });
     }
 
-    /// Runs the copy task if this controller leads the target, and stops it otherwise.
+    /// Runs the task that copies metadata to the target store of a mode switch if this controller
+    /// is that store's leader. Otherwise stops the task.
     fn lead_copy(&mut self, lost_before: u32) {
         let Some(target) = &self.target else { return };
         let Leadership { epoch, leader } = *target.leadership.borrow();

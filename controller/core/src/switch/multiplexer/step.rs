@@ -5,8 +5,8 @@ use metadata::switch::Hint;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Makes the open target of a mode switch the serving store. This precedes `Persist`, so that a
-    /// slow or full disk does not prolong the pause in metadata changes.
+    /// Starts using the target store of a mode switch as the current metadata store. This precedes
+    /// `Persist`, so that a slow or full disk does not prolong the pause in metadata changes.
     PromoteTarget,
     /// Saves the metadata's location to disk before its stores are opened, so that they are found
     /// after a crash.
@@ -14,21 +14,22 @@ pub(super) enum Step {
     CloseTarget,
     /// Closes the serving store, and opens the one that now holds the metadata.
     ReplaceHome,
-    /// Checks the target of a switch, and then opens it.
+    /// Checks that the target store of a mode switch belongs to no other cluster, then opens it.
     PrepareTarget(Store),
 }
 
 /// What a controller has on disk, and the stores that it has open, with their generations.
 #[derive(Clone, Copy)]
 pub(super) struct Current<'a> {
-    /// The metadata location that is saved on disk, or `None` after a failed write.
+    /// The on-disk record of which metadata stores to open, or `None` if writing it failed.
     pub(super) persisted: Option<&'a Hint>,
     pub(super) home: (&'a Store, u32),
     pub(super) target: Option<(&'a Store, u32)>,
 }
 
 impl Current<'_> {
-    /// Returns the next step towards `wanted`, or `None` if the disk and the open stores match it.
+    /// Returns the next operation needed to use the metadata stores in `wanted`, or `None` if they
+    /// are already open and recorded on disk.
     pub(super) fn next_step(self, wanted: &Hint) -> Option<Step> {
         let home = (&wanted.home, wanted.generation);
         let target = wanted.target.as_ref().map(|it| (it, wanted.generation + 1));

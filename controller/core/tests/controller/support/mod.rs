@@ -44,7 +44,7 @@ pub struct GatedStore {
     inner: MemoryStore,
     gate: Semaphore,
     loading: Semaphore,
-    /// The number of commits that are waiting at the gate.
+    /// The number of commits that are blocked by [`GatedStore::hold`].
     pub waiting: watch::Sender<usize>,
 }
 
@@ -216,7 +216,7 @@ pub fn listener(name: &str, host: &str, port: u16) -> Listener {
     Listener { name, host, port, security_protocol: "PLAINTEXT".into() }
 }
 
-/// The quorum of one controller of an ensemble.
+/// One test controller's `Quorum` implementation, backed by a shared in-memory store.
 struct TestQuorum {
     store: Arc<GatedStore>,
     endpoints: Arc<Mutex<BTreeMap<ControllerId, String>>>,
