@@ -20,7 +20,7 @@ impl DeletedTopics {
         names.push_front((name, now_ms));
     }
 
-    /// Whether the topic was deleted recently. True once per deletion.
+    /// Removes the topic from the list of recently deleted topics. Returns whether it was listed.
     pub fn take(&self, name: &str, now_ms: i64) -> bool {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut recent = names.iter().take_while(|(_, at_ms)| now_ms - at_ms < RETENTION_MS);

@@ -63,14 +63,15 @@ impl Background {
         match finished.await {
             Ok(result) => result,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The runtime is shutting down.
+            // The tokio runtime is shutting down and has cancelled the job, so wait to be dropped.
             Err(_) => std::future::pending().await,
         }
     }
 }
 
 impl Groups {
-    /// Partitions whose logs cannot be read on this broker are sent to `unreadable`.
+    /// Creates the group coordinator. It sends `__consumer_offsets` partitions whose local logs
+    /// cannot be read to `unreadable`.
     pub fn new(
         settings: &Settings,
         images: Images,

@@ -24,8 +24,8 @@ pub const ORDINARY_REQUEST_ELEMENTS: usize = 10_000;
 /// The limit on partitions in the fetch sessions of all clients.
 pub const SESSION_PARTITIONS: usize = 250_000;
 
-/// A client's fetch session is closed if more of its partitions fail in one fetch. These may be
-/// denied or nonexistent, so the size of the cluster does not limit them.
+/// A client's fetch session is closed if more than this many partitions fail in one fetch. The
+/// cluster's size does not bound them, because they may be unauthorized or nonexistent.
 pub const SESSION_FAILED_PARTITIONS: usize = 32;
 
 /// While other requests wait for memory, a request that holds some must arrive in full, or at no
@@ -75,9 +75,9 @@ pub const DECOMPRESSED_BYTES: usize = 64 << 20;
 /// are open only briefly.
 #[derive(Clone, Copy, Debug)]
 pub struct Descriptors {
-    /// Segment and index files that stay open.
+    /// The file descriptors for segment and index files that stay open.
     pub segment_files: usize,
-    /// Accepted connections of all listeners.
+    /// The file descriptors for accepted connections, across all listeners.
     pub connections: usize,
 }
 

@@ -94,9 +94,9 @@ fn code_of(completion: &Completion, slot: usize) -> Option<ErrorCode> {
     Some(completion.outcome(slot)?.map_or_else(|error| error.code(), |()| ErrorCode::None))
 }
 
-/// Treats an outdated marker as written once the partition's later records from the same producer
-/// are replicated. A coordinator whose log was restored from an older copy can send such a marker,
-/// and would retry forever if it were rejected.
+/// Skips an outdated transaction marker, and reports success once the producer's later records are
+/// replicated. A coordinator whose log was restored from an older copy can send such a marker, and
+/// would retry forever if it were rejected.
 async fn skip_superseded(
     hosted: Result<Arc<Partition>, ReplicaError>,
     marker: Marker,

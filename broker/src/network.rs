@@ -28,7 +28,7 @@ pub struct Network {
     current: watch::Sender<Arc<NetworkConfig>>,
 }
 
-/// One immutable version of the configuration.
+/// An immutable snapshot of the listener configurations and connection limits.
 #[derive(Default)]
 pub struct NetworkConfig {
     pub listeners: BTreeMap<String, Arc<ListenerConfig>>,
@@ -108,8 +108,8 @@ impl Network {
         (before != dynamic[index]).then_some(dynamic)
     }
 
-    /// Checks that these values could be applied, and that new ports are free. Ineffective keys that
-    /// are already `stored` do not block other changes. Blocks.
+    /// Checks that the `dynamic` network settings could be applied, and that new ports are free.
+    /// Rejects keys that would have no effect, unless they are already in `stored`. Blocks.
     pub fn validate(&self, stored: &Dynamic, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
         let (known, mut errors) = (self.ineffective_keys(stored), self.ineffective_keys(dynamic));
         errors.retain(|error| !known.contains(error));
@@ -172,7 +172,8 @@ impl Network {
         let security = |settings: &Settings, name: &str| {
             let mut properties = settings.listener_properties(name, None);
             properties.retain(|key, _| !key.starts_with("max.connection"));
-            // Compare the listener-prefixed key too, because SASL_SSL ignores the unprefixed one.
+            // Also compare whether `ssl.client.auth` is set with the listener prefix, because
+            // SASL_SSL listeners ignore the unprefixed key.
             (properties, settings.listener_override(name, "ssl.client.auth").is_some())
         };
         let affected = self.registered.listeners.iter().filter(|it| {

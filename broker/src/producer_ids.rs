@@ -14,7 +14,7 @@ use crate::control::{Membership, Requester};
 const BLOCK: i64 = 1_000;
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The unused ids of the current block.
+/// Hands out producer ids from a block that the controller has allocated to this broker.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
     /// (generation when the block was requested, the block's unused ids). The generation increases

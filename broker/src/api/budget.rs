@@ -30,7 +30,7 @@ pub(super) struct Budget {
     elements_free: usize,
 }
 
-/// Why a request closes its connection.
+/// Why a request was rejected during decoding. The broker then closes the connection.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Rejection {
     #[error(transparent)]

@@ -48,8 +48,8 @@ pub(super) async fn describe_quorum(
 fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumResponse {
     let (voters, observers): (Vec<_>, Vec<_>) =
         reply.members.iter().chain(&reply.observers).partition(|it| it.voter);
-    // Voters without a log directory share one metadata store, so report its committed offset as
-    // their log end offset. Tools compute every lag from the leader's log end offset.
+    // Voters without a directory id share one metadata store, so report the store's committed
+    // offset as their log end offset. Tools compute every lag from the leader's log end offset.
     let state = |member: &grpc::QuorumMember| match member.voter && member.directory_id.is_empty() {
         true => ReplicaState {
             log_end_offset: offset(reply.committed_offset),

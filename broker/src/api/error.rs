@@ -105,7 +105,7 @@ impl From<SubmitError> for ApiError {
     fn from(error: SubmitError) -> Self {
         let code = match error {
             SubmitError::TimedOut => ErrorCode::RequestTimedOut,
-            // The client then refreshes its metadata, which directs it to another broker.
+            // NOT_CONTROLLER makes the client refresh its metadata and try another broker.
             SubmitError::Disconnected => ErrorCode::NotController,
             SubmitError::Unsupported(_) => ErrorCode::UnsupportedVersion,
             SubmitError::Denied(_) => ErrorCode::ClusterAuthorizationFailed,

@@ -14,7 +14,8 @@ use crate::control::SubmitError;
 
 /// The longest time that a request waits for the controller, regardless of the client's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
-/// For requests that carry no timeout. It is below the default request timeout of clients.
+/// How long to wait for the controller if the request has no timeout field. It is below the default
+/// request timeout of clients.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(25);
 /// The number of commands that are submitted together, and that time out together.
 const CHUNK: usize = 64;

@@ -16,7 +16,7 @@ use super::error::ApiError;
 
 const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
 const ROOT: &str = "root";
-/// The loggers besides the root and those in `RUST_LOG`.
+/// The modules that are always listed as loggers, besides the root logger and those in `RUST_LOG`.
 const MODULES: [&str; 11] = [
     security::AUDIT_TARGET,
     "group_state",

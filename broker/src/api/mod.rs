@@ -136,8 +136,9 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
     let is_diagnostic =
         matches!(key, ApiKey::ApiVersions | ApiKey::DescribeCluster | ApiKey::DescribeQuorum);
     if !is_diagnostic && broker.membership.images.is_empty() {
-        // There is no metadata yet. Close the connection, because clients would trust a response
-        // without brokers and topics. Requests that are already read may be dispatched until then.
+        // This broker has no metadata yet. Close the connection, because clients would trust a
+        // response without brokers and topics. Pipelined requests may still be dispatched before it
+        // closes, so keep later Produce batches from overtaking the ones dropped here.
         if key == ApiKey::Produce {
             caller.rejected_batches().mark_incomplete();
         }

@@ -49,8 +49,8 @@ pub(super) fn topic_rejected(context: &Context, topic: &TopicProduceData, code: 
 }
 
 impl SequencedBatch<'_> {
-    /// The highest sequence at which the producer may start if the log does not know it. Shortly
-    /// after a failover that is 0, because its first batch may have gone to the previous leader.
+    /// The highest base sequence to accept if the log has no state for this producer. Shortly after
+    /// a failover it is 0, because the producer's first batch may have gone to the previous leader.
     pub(super) fn first_sequence(self, is_after_failover: bool) -> Option<i32> {
         if is_after_failover && !mutants::active(Mutant::AcceptGapAfterFailover) {
             return Some(0);

@@ -23,9 +23,9 @@ const RECORD_ERRORS_MAX: usize = 10_000;
 pub(super) struct Validator {
     version: i16,
     now_ms: i64,
-    /// The remaining budget of [`INLINE_BYTES`].
+    /// How many more bytes this request may decompress on the network thread ([`INLINE_BYTES`]).
     inline_bytes: usize,
-    /// The remaining budget of [`RECORD_ERRORS_MAX`].
+    /// How many more record errors the response may list ([`RECORD_ERRORS_MAX`]).
     record_errors: usize,
 }
 
@@ -56,8 +56,8 @@ impl Validator {
     }
 }
 
-/// A request holds exactly one v2 batch per partition, in a codec that its version allows. Returns
-/// its header, unless that is corrupt.
+/// Checks that a partition's records are exactly one v2 batch, in a codec that the Produce version
+/// allows. Returns the batch header, or `None` if the header is corrupt.
 pub(super) fn check_request_rules(
     records: &[u8],
     version: i16,

@@ -28,21 +28,22 @@ pub(super) struct BatchId {
 /// The partition that a batch was sent to, as far as this broker knows it.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
-    /// `None` if the request names a topic id that this broker does not know.
+    /// The topic name, or `None` if the request has a topic id that this broker does not know.
     pub(super) name: Option<Arc<str>>,
-    /// Nil if the request has a topic name that this broker does not know.
+    /// The topic id, or nil if the request has a topic name that this broker does not know.
     pub(super) topic_id: Uuid,
     pub(super) partition: i32,
     /// The leader epoch, if this broker is the leader.
     pub(super) leader_epoch: Option<i32>,
 }
 
-/// How to respond to a batch that was sent ahead of a rejected one.
+/// How to respond to a producer batch that arrives before an earlier, rejected batch is resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overtaking {
-    /// The client is expected to send both batches again, in order.
+    /// Return a retriable error, so that the client resends the rejected batch and then this one.
     Retry,
-    /// The client has given up on the rejected batch, and has left a gap in its sequence numbers.
+    /// Return OUT_OF_ORDER_SEQUENCE_NUMBER: the client has given up on the rejected batch, which
+    /// leaves a gap in its sequence numbers.
     OutOfOrder,
 }
 
@@ -66,7 +67,8 @@ struct Rejected {
     batch: BatchId,
     /// The topic id and leader epoch at the rejection, if this broker was the leader.
     leadership: Option<(Uuid, i32)>,
-    /// The lowest sequence that has arrived after the rejected batch's, and its number of retries.
+    /// Of the producer's batches after the rejected one: the lowest base sequence received, and how
+    /// many times the client has resent that batch.
     successor: Option<(i32, u32)>,
 }
 
@@ -81,7 +83,8 @@ impl RejectedBatches {
         self.is_incomplete
     }
 
-    /// Records that batches were dropped without being identified.
+    /// Records that the connection dropped Produce batches without tracking their producers and
+    /// sequences, so a later batch could be appended out of order.
     pub(super) fn mark_incomplete(&mut self) {
         self.is_incomplete = true;
     }
@@ -115,8 +118,8 @@ impl RejectedBatches {
         self.remove_if(target, batch, |known| known == batch);
     }
 
-    /// Decides how to respond after the log has rejected `batch` because it expects the sequence
-    /// `expected`. Returns `None` if that is not the sequence of an earlier, remembered batch.
+    /// Decides how to respond to an out-of-sequence `batch`, given the sequence that the log
+    /// `expected`. Returns `None` unless the gap starts at a batch rejected on this connection.
     pub(super) fn overtaking(
         &mut self,
         target: &Target,
@@ -143,9 +146,10 @@ impl RejectedBatches {
         if rejected.leadership.is_some() && rejected.leadership == target.leadership() {
             return Some(Overtaking::OutOfOrder);
         }
-        // Another leader may have acknowledged the missing batch, before the topic was recreated or
-        // the producer expired. OUT_OF_ORDER_SEQUENCE_NUMBER would then be fatal to librdkafka, so
-        // let the producer start with the batch that it keeps retrying.
+        // Stop waiting for the rejected batch, and let the producer start at the batch that it
+        // keeps retrying. Another leader may have acknowledged the rejected one before the topic
+        // was recreated or the producer expired, and OUT_OF_ORDER_SEQUENCE_NUMBER would then be
+        // fatal to librdkafka.
         *rejected = Rejected::new(target, BatchId { sequence, ..batch });
         Some(Overtaking::Retry)
     }
@@ -175,7 +179,8 @@ impl RejectedBatches {
 }
 
 impl BatchId {
-    /// Whether this batch has a newer epoch than `other`, or does not follow it in the same epoch.
+    /// Whether this batch has a newer producer epoch than `other`, or the same epoch and an equal
+    /// or lower sequence.
     fn replaces(self, other: Self) -> bool {
         self.producer_epoch > other.producer_epoch
             || self.producer_epoch == other.producer_epoch && self.sequence <= other.sequence
@@ -213,7 +218,7 @@ mod tests {
         rejected
     }
 
-    /// Sends the batch with sequence 1 as often as it may be sent without the one before it.
+    /// Sends the batch with sequence 1 `RETRIES_MAX` times, while sequence 0 is still missing.
     fn use_up_retries(rejected: &mut RejectedBatches) {
         for _ in 0..RETRIES_MAX {
             assert_eq!(rejected.overtaking(&orders(), batch(1), 0), Some(Overtaking::Retry));

@@ -1,4 +1,4 @@
-//! Turns the response of a handler into a frame, after adding denials and the throttle time.
+//! Encodes a handler's response, after adding authorization errors and the throttle time.
 
 use std::future::poll_fn;
 use std::pin::pin;

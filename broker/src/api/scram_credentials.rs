@@ -74,7 +74,7 @@ pub(super) async fn alter(
     AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }
 
-/// A request may name each user once.
+/// Indexes a request's items by user. A user that appears twice gets DUPLICATE_RESOURCE.
 fn by_user<T>(
     items: impl Iterator<Item = (Str, Result<T, ApiError>)>,
 ) -> BTreeMap<Str, Result<T, ApiError>> {

@@ -43,8 +43,8 @@ impl Quota {
         let now = Duration::from_millis(monotonic_ms().unsigned_abs());
         let debt = context.broker.quotas.charge(&self.bucket, self.limit, amount, now);
         match self.limit.retention.filter(|_| !context.caller.throttle.was_ever_muted()) {
-            // On a connection that was never throttled, cap the delay for the client's earlier
-            // usage at the length of the quota windows, after which that usage expires.
+            // This connection was never throttled. Delay it for the client's earlier usage by at
+            // most the total length of the quota windows, because older usage has expired.
             Some(windows) => {
                 debt.min(windows + Duration::from_secs_f64(amount / self.limit.per_second))
             }

@@ -15,7 +15,8 @@ use crate::control::SubmitError;
 const PARTITIONS: Setting<i32> = setting!("num.partitions");
 const FACTOR: Setting<i32> = setting!("default.replication.factor");
 
-/// Fills in the defaults that only this broker sets.
+/// Fills in each topic's missing partition count and replication factor from this broker's
+/// configuration, unless the controller sets its own default.
 pub(super) async fn apply(
     context: &Context,
     topics: &mut [CreateTopic],

@@ -110,11 +110,12 @@ impl MetadataCheckpoint {
     }
 }
 
-/// The checkpoint file in one log directory.
+/// The writer of the metadata checkpoint file in one log directory.
 #[derive(Default)]
 struct Journal {
     directory: PathBuf,
-    /// The store generation of the image in the file. A mode switch or a recovery raises it.
+    /// The generation of the metadata in the file: a counter that rises with each metadata recovery
+    /// and each switch between ZooKeeper and Raft.
     generation: Option<u32>,
     /// The last image written. `None` if the file's tail may be torn, so the next write replaces
     /// the file.
@@ -217,7 +218,7 @@ mod tests {
 
     use super::*;
 
-    /// An image with `offset` partitions.
+    /// Builds a test metadata image at `offset`, using `offset` as its partition count too.
     fn published(generation: u32, offset: Offset) -> Published {
         let partitions = (0..offset as i32).map(|it| Record::from(partition("orders", it, &[1])));
         let image = Arc::new(ClusterImage::from_records(&partitions.collect::<Vec<_>>()));

@@ -74,8 +74,8 @@ impl Deaths {
         }
     }
 
-    /// The deadline until which a response based on this image should wait, or `None` if no broker
-    /// is suspected.
+    /// Until when to delay a response so that the controller can fence the brokers suspected to be
+    /// dead. `None` if there is no such broker to wait for.
     pub(super) fn wait_until(&mut self, image: &ClusterImage, now: Instant) -> Option<Instant> {
         self.suspected.retain(|id, (epoch, until)| {
             let broker = image.brokers.get(id);

@@ -57,9 +57,9 @@ impl Controllers {
         }
     }
 
-    /// If controller `found` responded at `endpoint` but is known to have another endpoint, returns
-    /// the controller that should have responded. A bootstrap address that no controller advertises
-    /// may lead to any controller.
+    /// Detects an endpoint that led to the wrong controller. Returns the id of the controller that
+    /// advertises `endpoint`, if the one that responded (`found`) advertises a different address. A
+    /// bootstrap address that no controller advertises may lead to any controller.
     fn expected_instead(
         &self,
         image: &ClusterImage,
@@ -90,7 +90,7 @@ impl Controllers {
         self.configured.iter().chain(self.known(image).map(|(_, it)| it)).cloned().collect()
     }
 
-    /// The endpoints whose controller id is known.
+    /// The id and address of each controller known from the metadata or from DescribeQuorum.
     fn known<'a>(
         &'a self,
         image: &'a ClusterImage,
@@ -106,7 +106,8 @@ impl Controllers {
 enum QueryError {
     /// The controller does not accept this broker as a member of its cluster.
     Rejected(String),
-    /// The endpoint led to another controller of this cluster.
+    /// The controller that responded is in this cluster, but is not the one expected at the
+    /// address.
     WrongNode(String),
     /// Any other error. A retry may succeed.
     Unknown(String),

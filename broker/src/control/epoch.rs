@@ -1,4 +1,4 @@
-//! Controller epochs on the wire.
+//! Converts controller epochs to and from their gRPC form.
 
 use metadata::ControllerEpoch;
 

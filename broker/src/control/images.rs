@@ -89,8 +89,8 @@ impl Images {
         self.deaths().connected(id);
     }
 
-    /// The image for responses that contain leaders. Waits briefly while a broker is suspected to
-    /// be dead.
+    /// Returns the metadata image for responses that name partition leaders. If a broker is
+    /// suspected to be dead, it first waits briefly for the controller to fence that broker.
     pub async fn settled(&self) -> Arc<ClusterImage> {
         let mut changed = self.changed.subscribe();
         loop {

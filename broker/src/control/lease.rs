@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The service whose responses renew a lease.
+/// A service that confirms this broker's liveness, and so renews its lease.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeaseSource {
     /// The active controller, through heartbeats.
@@ -23,12 +23,12 @@ pub enum LeaseSource {
     Ensemble(String),
 }
 
-/// The part of the lease that one source has granted.
+/// Until when one [`LeaseSource`] (the controller or ZooKeeper) considers this broker alive.
 #[derive(Clone, Copy, Debug)]
 struct Grant {
     until_ms: i64,
-    /// Whether the lease depends on this grant. False for a source that is only renewed in
-    /// preparation for a mode switch.
+    /// Whether the broker's lease expires when `until_ms` passes. False for a lease source that is
+    /// only renewed in preparation for a switch between ZooKeeper and Raft.
     counts: bool,
 }
 
@@ -39,7 +39,8 @@ struct Grant {
 /// one of them.
 #[derive(Debug, Default)]
 pub struct Lease {
-    /// The grant of each required source. Other sources are ignored.
+    /// Until when each required lease source (the controller or ZooKeeper) considers this broker
+    /// alive. Renewals from other sources are ignored.
     grants: Mutex<BTreeMap<LeaseSource, Grant>>,
     valid_until_ms: AtomicI64,
     /// When the lease expired, or 0 if the broker has caught up with the metadata since.
@@ -50,11 +51,9 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Sets the lease sources, and whether each of them counts. A new source has granted nothing
-    /// yet.
-    ///
-    /// If a source begins to count without a valid grant, the lease expires: the controllers may
-    /// already have fenced this broker because of that source.
+    /// Sets the services that renew the lease, each with whether the lease depends on it. A new
+    /// source starts out expired. Depending on an expired source expires the whole lease, because
+    /// the controllers may already have fenced this broker.
     pub fn require(&self, sources: impl IntoIterator<Item = (LeaseSource, bool)>, now_ms: i64) {
         let mut grants = self.grants();
         let before = std::mem::take(&mut *grants);
@@ -72,7 +71,8 @@ impl Lease {
         }
     }
 
-    /// Records that `source` responded to a request that was sent at `sent_ms` (monotonic).
+    /// Extends the lease from `source` to `duration_ms` after `sent_ms`, the monotonic time at
+    /// which the broker sent the renewal request.
     pub fn renew(&self, source: &LeaseSource, sent_ms: i64, duration_ms: i64, now_ms: i64) {
         let mut grants = self.grants();
         let until = self.valid_until_ms.load(Ordering::Relaxed);
@@ -95,7 +95,7 @@ impl Lease {
         }
     }
 
-    /// Ends the grant of a source that no longer confirms this broker's session.
+    /// Expires the lease from `source` now, because it no longer confirms this broker's session.
     pub fn lapse(&self, source: &LeaseSource, now_ms: i64) {
         let mut grants = self.grants();
         if let Some(it) = grants.get_mut(source) {
@@ -123,8 +123,8 @@ impl Lease {
         self.suspended.load(Ordering::Relaxed)
     }
 
-    /// Whether every source that the lease depends on has an unexpired grant. False before the
-    /// first renewal.
+    /// Whether the lease is unexpired at every source (the controller or ZooKeeper) that it depends
+    /// on. False before the first renewal.
     pub fn is_valid(&self, now_ms: i64) -> bool {
         now_ms <= self.valid_until_ms()
     }

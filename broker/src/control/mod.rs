@@ -2,7 +2,7 @@
 //! heartbeats, the metadata stream, and commands on behalf of clients and partition leaders.
 //!
 //! ```text
-//!   session ---- finds, registers, beats, watches ----> active controller
+//!   session ---- registers, heartbeats, watches ------> active controller
 //!      |  publishes images (ClusterImage, offset)            ^
 //!      v                                                     |
 //!   Images ---- waited on by ----  Controller::submit -------+

@@ -11,8 +11,8 @@ use super::{Published, epoch};
 /// A controller's request for this broker's copy of the metadata, to recover a lost store.
 #[derive(Clone)]
 pub struct OfferRequest {
-    /// Identifies the controller's round of collecting copies. `None` if the controller sent no id,
-    /// as earlier releases do.
+    /// The id of the controller's attempt to collect the brokers' copies of the cluster metadata
+    /// for a recovery. `None` for controllers of earlier releases, which send no id.
     pub collection: Option<u64>,
     pub client: ControllerClient,
     /// The newest metadata of this broker, whether applied or only read from disk.
@@ -42,7 +42,8 @@ impl Offers {
         }));
     }
 
-    /// Passes on the request for this broker's metadata, if the DescribeQuorum response has one.
+    /// Schedules sending this broker's copy of the cluster metadata to a controller, if the
+    /// controller's DescribeQuorum response asks for it.
     pub(super) fn handle_reply(
         &self,
         reply: &grpc::DescribeQuorumReply,

@@ -49,8 +49,8 @@ pub struct Received {
     newest: Published,
     /// The checkpoint that the log directories held at startup. Dropped with the first update.
     stored: Option<Published>,
-    /// A summary of the metadata that this broker has already seen. The first update of the current
-    /// stream must continue that history. `None` once it has been checked.
+    /// A summary of the metadata that this broker has already seen. A stream's first update is
+    /// checked against it, to detect a metadata store that lost data. `None` after that check.
     unchecked: Option<Mark>,
     fingerprint_check: FingerprintCheck,
     /// Whether the newest update came from the current stream.
@@ -58,16 +58,17 @@ pub struct Received {
     chunks: Chunks,
 }
 
-/// The result of the last fingerprint comparison.
+/// Whether this broker's metadata image had the same fingerprint (hash) as the controller's, when
+/// they were last compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum FingerprintCheck {
     #[default]
     Same,
-    /// The fingerprints differed, so the next update must be a full snapshot.
+    /// This broker's metadata differs from the controller's, so it must request a full snapshot.
     Diverged,
-    /// Even a full snapshot from this controller had a different fingerprint, which can happen
-    /// between servers of different versions. The image is accepted, and this controller's
-    /// fingerprints are ignored.
+    /// The metadata fingerprints (hashes) differed even after a full snapshot, which can happen
+    /// between releases. The broker accepts the image, and stops comparing in this controller
+    /// epoch.
     Incomparable(ControllerEpoch),
 }
 
@@ -95,14 +96,15 @@ impl Received {
         &self.newest.image
     }
 
-    /// A summary of the metadata that this broker has seen, which the store must not have lost.
-    /// `None` for a new broker.
+    /// Summarizes the metadata that this broker has seen, for detecting a metadata store that has
+    /// lost some of it. `None` for a new broker.
     pub fn mark(&self) -> Option<Mark> {
         let has_image = self.newest.image.cluster_id.is_some();
         has_image.then(|| self.newest.mark()).or_else(|| self.unchecked.clone())
     }
 
-    /// The position up to which the controller need not send the metadata again.
+    /// The controller epoch and metadata offset from which to resume the metadata stream. Zero if
+    /// the broker needs a full snapshot.
     pub fn known(&self) -> (ControllerEpoch, Offset) {
         match self.fingerprint_check {
             FingerprintCheck::Diverged => Default::default(),
@@ -122,7 +124,7 @@ impl Received {
         self.unchecked = self.mark();
     }
 
-    /// Adds one batch, and returns the update if the batch completes one.
+    /// Buffers one chunk of the metadata stream. Returns the assembled update after its last chunk.
     pub fn take(&mut self, batch: grpc::MetadataBatch) -> Result<Option<Update>, StreamError> {
         self.chunks.full |= batch.full;
         self.chunks.records.extend(codec::decode_records(&batch.records)?);
@@ -209,7 +211,8 @@ mod tests {
         Record::from(partition(topic, 0, &[1, 2, 3]))
     }
 
-    /// A complete update with the records `sends`, from a controller whose image contains `holds`.
+    /// Builds a one-chunk metadata update that contains the records `sends`. Its fingerprint is
+    /// that of an image built from the records `holds`.
     fn batch(
         offset: Offset,
         full: bool,
@@ -236,7 +239,7 @@ mod tests {
         assert_eq!(update.records, all);
         assert_eq!(received.known(), (EPOCH, 1));
 
-        // The controller created b and c, but the delta lacks c.
+        // Send a delta that lacks topic c, although the controller has created both b and c.
         let all = [a, b.clone(), c.clone()];
         let error = received.take(batch(2, false, &all[1..2], &all)).unwrap_err();
         assert!(matches!(error, StreamError::Diverged { offset: 2, .. }), "{error}");
@@ -260,7 +263,7 @@ mod tests {
         assert_eq!(update.published.image.partitions.len(), 2);
         assert_eq!(received.known(), (EPOCH, 2));
 
-        // A mismatch with the next controller causes one request for a full snapshot.
+        // In a new controller epoch, a fingerprint mismatch triggers a full snapshot again.
         let next = |batch| grpc::MetadataBatch {
             epoch: Some(grpc::Epoch { generation: 1, term: 8 }),
             ..batch
@@ -300,7 +303,7 @@ mod tests {
         let mut received = Received::default();
         let chunk = |record| grpc::MetadataBatch { last: false, ..batch(5, true, &[record], &[]) };
         assert!(received.take(chunk(c)).unwrap().is_none());
-        // The stream breaks, and a new one starts.
+        // Simulate a reconnect, which must discard the chunk received so far.
         received.begin();
         let all = [a.clone(), b];
         assert!(received.take(chunk(a)).unwrap().is_none());

@@ -3,8 +3,8 @@
 use metadata::ControlError;
 
 const LOG_INTERVAL_MS: i64 = 10_000;
-/// The longest gap between two rejections of one series. A longer gap means that no controller was
-/// active, and a new active controller restarts all broker sessions.
+/// If two rejected registrations are further apart than this, the registration timeout restarts.
+/// Such a gap means that no controller was active, and a new one restarts all broker sessions.
 const PAUSE_MS_MAX: i64 = 5_000;
 
 /// Tracks one uninterrupted series of rejected broker registrations.
@@ -16,7 +16,7 @@ pub(super) struct RegistrationRetry {
 }
 
 impl RegistrationRetry {
-    /// Logs a rejection, with a rate limit. Returns whether to try again.
+    /// Logs a rejected broker registration, with a rate limit. Returns whether to try again.
     pub(super) fn rejected(&mut self, error: &ControlError, now_ms: i64, timeout_ms: i64) -> bool {
         if self.last_ms.replace(now_ms).is_none_or(|last_ms| now_ms - last_ms > PAUSE_MS_MAX) {
             (self.first_ms, self.next_log_ms) = (now_ms, now_ms);

@@ -5,12 +5,14 @@ use grpc::{DescribeQuorumReply, StoreConflict};
 use metadata::identity::Conflict;
 use tokio::sync::watch;
 
-/// The latest controller response that reported a conflict with the store. Clones share it.
+/// The latest report that the metadata store conflicts with metadata seen earlier, for example
+/// after losing data. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct StoreRejection(watch::Sender<Option<DescribeQuorumReply>>);
 
 impl StoreRejection {
-    /// Keeps a response if it reports a conflict.
+    /// Saves a controller's response if it reports that the metadata store conflicts with metadata
+    /// seen earlier.
     pub(super) fn record_reply(&self, reply: &DescribeQuorumReply) {
         if let Some(conflict) = &reply.store_conflict
             && self.0.send_replace(Some(without_standby_contacts(reply.clone()))).is_none()
@@ -19,7 +21,7 @@ impl StoreRejection {
         }
     }
 
-    /// Records a conflict that the broker detected itself.
+    /// Records that this broker found the metadata store to conflict with metadata it saw earlier.
     pub(super) fn record_conflict(&self, conflict: &Conflict) {
         let store_conflict = Some(StoreConflict { message: conflict.to_string(), halted: false });
         self.record_reply(&DescribeQuorumReply {
@@ -29,24 +31,25 @@ impl StoreRejection {
         });
     }
 
-    /// Clears the conflict after the broker has accepted metadata.
+    /// Clears the recorded metadata store conflict, once the broker accepts a metadata update.
     pub(super) fn clear(&self) {
         if self.0.send_if_modified(|reply| reply.take().is_some()) {
             tracing::info!("the metadata store conflict is resolved");
         }
     }
 
-    /// The quorum, as described by the controller that reported the conflict.
+    /// The DescribeQuorum response that reported the current metadata store conflict, if any.
     pub fn reply(&self) -> Option<DescribeQuorumReply> {
         self.0.borrow().clone()
     }
 
-    /// The error message, which describes the conflict and its remedy.
+    /// Describes how the metadata store conflicts with metadata seen earlier, and the remedy.
     pub fn message(&self) -> Option<String> {
         Some(self.reply()?.store_conflict?.message)
     }
 
-    /// Waits until a controller reports that the store has halted and serves no broker.
+    /// Waits until a controller reports that it serves no broker because of a metadata store
+    /// conflict.
     pub async fn halted(&self) {
         let is_halted = |reply: &Option<DescribeQuorumReply>| {
             reply.iter().flat_map(|it| &it.store_conflict).any(|it| it.halted)

@@ -78,7 +78,8 @@ pub enum SessionError {
 pub enum Intent {
     /// The broker is recovering or a disk has failed, so it stays registered but fenced.
     StayFenced,
-    /// A disk is full: fenced, unless no other broker can lead one of its partitions.
+    /// A disk is full. The broker asks to be fenced, unless it is the only possible leader of a
+    /// partition.
     ReadOnly,
     Serve,
     ShutDown,
@@ -94,7 +95,8 @@ pub struct Session {
     pub lease: Arc<Lease>,
     pub znodes: Arc<Znodes>,
     pub intent: watch::Receiver<Intent>,
-    /// The active controller, for [`super::Controller`].
+    /// Shares the connection to the active controller with [`super::Controller`], which submits
+    /// commands on it.
     pub active: watch::Sender<Option<ControllerClient>>,
     /// The epoch of this registration; -1 before the first.
     pub broker_epoch: watch::Sender<i64>,
@@ -107,7 +109,7 @@ pub struct Session {
 /// An event of the loop that runs while the broker is connected to the active controller.
 enum Event {
     Batch(Option<Result<grpc::MetadataBatch, tonic::Status>>),
-    /// The queue has capacity for the pending update.
+    /// The queue of metadata updates to apply has capacity again.
     QueueReady,
     /// A newer image has been applied.
     Applied,

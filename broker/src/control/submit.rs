@@ -87,7 +87,7 @@ fn calls(commands: impl Iterator<Item = Bytes>) -> Vec<Vec<Bytes>> {
 pub struct Controller {
     cluster_id: Arc<str>,
     build: grpc::Build,
-    /// Set by the session while it is connected to the active controller.
+    /// The gRPC client of the active controller, or `None` while the broker is disconnected.
     active: watch::Receiver<Option<ControllerClient>>,
     images: Images,
 }
@@ -171,7 +171,7 @@ impl Controller {
             loop {
                 let client = active.wait_for(Option::is_some).await;
                 let Some(mut client) = client.ok().and_then(|it| it.clone()) else {
-                    // The session has ended: the broker is stopping.
+                    // Give up: the controller session task has exited, so the broker is stopping.
                     return Err(SubmitError::TimedOut);
                 };
                 let mut request = tonic::Request::new(grpc::DescribeQuorumRequest {
@@ -205,7 +205,7 @@ impl Controller {
         loop {
             let client = active.wait_for(Option::is_some).await;
             let Some(mut client) = client.ok().and_then(|it| it.clone()) else {
-                // The session has ended: the broker is stopping.
+                // Give up: the controller session task has exited, so the broker is stopping.
                 return Err(SubmitError::TimedOut);
             };
             let mut request = tonic::Request::new(grpc::SubmitRequest {
@@ -241,8 +241,8 @@ impl Controller {
                     }
                     return Ok((outcomes, epoch, reply.offset));
                 }
-                // The controller is no longer active. The session detects that too, and finds the
-                // next one.
+                // This controller is no longer active. Retry once the session task finds the new
+                // one.
                 Ok(_) => {}
                 Err(status)
                     if matches!(status.code(), Code::InvalidArgument | Code::Unimplemented) =>

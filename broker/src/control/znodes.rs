@@ -27,7 +27,7 @@ pub struct Znodes {
     held: Mutex<BTreeMap<String, Held>>,
 }
 
-/// One ephemeral znode, a lease of this broker.
+/// An ephemeral znode that shows that this broker is alive, and the task that tracks its renewals.
 struct Held {
     lease: BrokerLease,
     /// The task that passes every renewal on to the broker's [`Lease`].
@@ -71,9 +71,9 @@ impl Znodes {
             return;
         }
         tokio::spawn(async move {
-            // A new connect string may refer to the same ensemble, where the new lease takes over
-            // the znode. If the old lease deleted the znode first, the controller would consider
-            // this broker dead.
+            // Wait for the new leases before releasing the old ones. A new connect string may refer
+            // to the same ensemble, and so the same znode. Deleting it before the new lease takes
+            // it over would make the controller consider this broker dead.
             let taken_over = new_renewals
                 .iter_mut()
                 .map(async |renewals| drop(renewals.wait_for(Option::is_some).await));

@@ -24,9 +24,9 @@ const READ_BYTES: usize = 4 << 20;
 /// The decompressed size up to which a batch is loaded. It is the limit of the batch format,
 /// because the batch may have been admitted under a higher `max.message.bytes` than today's.
 const STORED_BYTES_MAX: usize = i32::MAX as usize;
-/// How long a loaded shard waits for the loaded records to be replicated. Until they are, another
-/// failover could undo what clients were told. After the timeout the shard serves anyway, unless it
-/// loads strictly: with too few in-sync replicas, writes fail but reads still work.
+/// How long a coordinator waits for the records that it has loaded to be replicated, so that
+/// another failover cannot undo what it tells clients. After the timeout it serves anyway, unless
+/// [`Shard::STRICT_LOAD`] is set: with too few in-sync replicas, writes fail but reads still work.
 const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 /// The initial backoff after a failed replay. It doubles with each failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -35,7 +35,7 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// replica can be elected leader.
 const SKIP_CORRUPT_AFTER: Duration = Duration::from_secs(2);
 
-/// The configuration and resources that all loads of a runtime share.
+/// Rebuilds coordinator state by replaying partitions of the coordinator's internal topic.
 pub(super) struct Loader<S: Shard> {
     pub(super) config: S::Config,
     pub(super) images: Images,
@@ -209,7 +209,8 @@ fn feed<S: Shard>(
     let mut next = None;
     for chunk in read.execute()? {
         for batch in batches(&chunk) {
-            // The batch is corrupt or truncated. The next read starts at it, and determines which.
+            // Stop at a corrupt or partly read batch. The next read starts at that batch, and
+            // reports an error if it is corrupt.
             let Ok((range, header)) = batch else { return Ok(next) };
             next = Some(header.next_offset());
             let fed = feed_batch(shard, &header, &chunk.slice(range), name);

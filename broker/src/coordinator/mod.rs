@@ -55,8 +55,8 @@ enum Message<S: Shard> {
 }
 
 impl<S: Shard> Runtime<S> {
-    /// Partitions whose local logs cannot be read are sent to `corrupt_partitions`, so that another
-    /// replica can take over the leadership.
+    /// Creates the coordinator runtime. It sends partitions with unreadable logs to
+    /// `corrupt_partitions`, so that another replica can take over the leadership.
     pub fn new(
         config: S::Config,
         images: Images,

@@ -43,7 +43,7 @@ pub(super) struct Serving<S: Shard> {
     appender: Appender,
     waiting: HashMap<ReplyToken, oneshot::Sender<S::Reply>>,
     next_token: u64,
-    /// The writes in flight, in log order.
+    /// The coordinator's appends that await replication, in log order.
     writes: FuturesOrdered<Written>,
     start_call: Calls<S>,
     calls: FuturesUnordered<BoxFuture<'static, S::Outcome>>,

@@ -8,7 +8,7 @@ use partition_log::{DiskSpace, reserve};
 /// Re-replicating a lost log must leave 1/N of the disk free, so that the other logs can grow.
 const REPAIR_MARGIN_SHARE: u64 = 10;
 
-/// What the space is for, which determines how much must remain free.
+/// Why a log is being copied into a log directory, which determines how much space must stay free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// Re-replicating a lost log. A tenth of the disk and the reserved space must stay free.
@@ -21,7 +21,7 @@ pub(super) enum Purpose {
     Stray,
 }
 
-/// A log does not fit into a log directory. The caller appends the remedy to the message.
+/// The error for a log that does not fit into a log directory. Callers append the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "it needs {}, but log directory {} can spare only {}",
@@ -60,14 +60,14 @@ impl Budget {
             Purpose::Stray => 0,
         };
         let spare_bytes = match disk.total_bytes {
-            // The free space is unknown, so only a failed write can stop the copy.
+            // The disk's free space is unknown, so set no limit and rely on writes failing.
             0 => Some(u64::MAX),
             _ => disk.free_bytes.checked_sub(margin_bytes.saturating_add(promised_bytes)),
         };
         Self { directory: directory.to_owned(), spare_bytes }
     }
 
-    /// The budget of a full directory.
+    /// Creates a disk space budget with nothing available, for a full log directory.
     pub(super) fn empty(directory: &Path) -> Self {
         Self { directory: directory.to_owned(), spare_bytes: None }
     }
@@ -87,8 +87,8 @@ impl Budget {
     }
 }
 
-/// Spends `bytes` in the first of the `candidates` that can spare them, and returns its index into
-/// `budgets`. The error names the candidate with the most space.
+/// Reserves `bytes` in the first candidate log directory with enough space, and returns its index
+/// into `budgets`. The error names the candidate with the most space.
 pub(super) fn spend_in_first(
     budgets: &mut [Budget],
     candidates: &[usize],

@@ -32,12 +32,13 @@ pub struct CheckpointOffsets {
 }
 
 impl CheckpointOffsets {
-    /// Marks a lost replica that may have had an unknown number of records.
+    /// The placeholder checkpoint entry for a replica whose log is lost and may have had records.
     pub(super) const LOST: Self =
         Self { high_watermark: 0, recovery_point: -1, log_start_offset: 0, cleaned_offset: None };
 
-    /// Like [`Self::LOST`], for a replica that may be re-replicated only if it fits on disk. The
-    /// entry keeps that rule in force after the broker has forgotten the missing log directory.
+    /// The checkpoint entry for a lost log that may be re-replicated only if it fits on disk.
+    /// Unlike [`Self::LOST`], it enforces the space check even after the broker has forgotten that
+    /// a log directory is missing.
     pub(super) const UNCOPIED: Self = Self { recovery_point: -2, ..Self::LOST };
 
     /// The offsets to assume for a log without checkpoint entries. The recovery point is the start
@@ -79,7 +80,7 @@ pub struct LogDirectory {
     /// Whether no broker has used this directory yet. If so, it may be the replacement for a failed
     /// disk, and there is no record of which replicas that disk held.
     pub(super) is_new: bool,
-    /// The ids of all of `log.dirs` when the broker last ran with this directory.
+    /// The ids of all log directories that the broker had when it last ran with this one.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
     high_watermarks: Mutex<HighWatermarks>,
     contents: Mutex<Contents>,
@@ -95,7 +96,8 @@ struct Contents {
     /// directory got them earlier, the next start would take lost replicas for ones that never
     /// existed.
     defers_writes: bool,
-    /// The directory ids that are stored now.
+    /// The ids of the broker's log directories, as stored in this directory's `janus-log-dirs`
+    /// file.
     log_dirs: Option<Vec<Uuid>>,
 }
 
@@ -202,7 +204,8 @@ impl LogDirectory {
         contents.write(&self.path)
     }
 
-    /// Remembers that replicas whose directories are missing may have had records.
+    /// Writes placeholder checkpoint entries for replicas whose logs are missing, so that the next
+    /// start does not treat them as new and empty.
     pub(super) fn record_lost(
         &self,
         lost: &[(Name, CheckpointOffsets)],
@@ -230,8 +233,8 @@ impl LogDirectory {
             .map(|(_, checkpointed)| checkpointed)
             .collect();
         removed.iter().for_each(|before| contents.compare(Some(before), None));
-        // Track unsynced removals separately: if this write fails on a full disk, a periodic
-        // checkpoint may write the files without a sync.
+        // Remember that the removed entries still need an fsync. If the write below fails on a full
+        // disk, a periodic checkpoint may later rewrite the files without one.
         contents.has_unsynced_removals |= !removed.is_empty();
         let is_durable = !contents.has_unsynced_removals && !contents.stale.contains(&true);
         if is_durable || mutants::active(Mutant::KeepCheckpointsOfDeleted) {
@@ -245,7 +248,8 @@ impl LogDirectory {
 }
 
 impl Contents {
-    /// Marks the files whose entry has changed as stale.
+    /// Compares a replica's old and new offsets, and marks the checkpoint files that need
+    /// rewriting.
     fn compare(&mut self, before: Option<&CheckpointOffsets>, now: Option<&CheckpointOffsets>) {
         for ((_, offset_of), stale) in FILES.iter().zip(&mut self.stale) {
             *stale |= before.and_then(offset_of) != now.and_then(offset_of);

@@ -1,4 +1,4 @@
-//! The copies of lost replicas on a broker that lacks a log directory. Together they may be larger
+//! Tracks the re-replication of logs that were lost with a log directory. They may be larger
 //! than the remaining disks, so each waits until its size is known and fits.
 //!
 //! ```text
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::budget::NoSpace;
 use super::placement::ReplicaKey;
 
-/// How soon a leader that did not report a size is asked again.
+/// The delay before asking a leader again for a log size that it did not report.
 const RETRY_MS: i64 = 500;
 /// How often a lost replica that did not fit on disk is checked again.
 const RECHECK_MS: i64 = 5_000;
@@ -25,7 +25,7 @@ const RECHECK_MS: i64 = 5_000;
 const DROP_BACKOFF_MS: i64 = 10_000;
 const DROP_BACKOFF_MS_MAX: i64 = 600_000;
 
-/// Why a lost replica is not being copied.
+/// Why re-replicating a lost log from its leader is postponed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Deferral {
     #[error("its log was lost; it is copied once its leader has reported the size, if it fits")]
@@ -122,7 +122,8 @@ impl RepairCopies {
         self.size_needed.notified().await;
     }
 
-    /// Waits until opening a lost replica should be retried, usually because its size has arrived.
+    /// Waits until it is time to retry re-replicating a lost log, usually because the leader has
+    /// reported its log size.
     pub async fn open_due(&self) {
         self.open_due.notified().await;
     }
@@ -131,8 +132,8 @@ impl RepairCopies {
         self.open_due.notify_one();
     }
 
-    /// Takes the leader's log size for one attempt to open a lost replica. The next attempt must
-    /// request it again, because the leader's log changes.
+    /// Returns and clears the leader's log size for a replica whose own log was lost. Each attempt
+    /// to re-replicate needs a fresh size, because the leader's log changes.
     pub(super) fn take_size(&self, key: ReplicaKey, now_ms: i64) -> Option<u64> {
         let mut copies = self.lock();
         let copy = copies.get_mut(&key).filter(|it| it.deferral.is_some())?;
@@ -213,7 +214,7 @@ mod tests {
             copies.start(KEY, Some(7));
             assert_eq!(copies.running(), [(KEY, 7)]);
             let deferral = copies.dropped(KEY, "/a".into(), 0);
-            // The response to an earlier request must not end the pause.
+            // A late response with the leader's log size must not shorten the backoff.
             copies.set_sizes(vec![(KEY, Some(7))], 1);
             assert_eq!(copies.await_size(KEY), deferral);
             assert_due_at(&copies, backoff_s * 1_000);

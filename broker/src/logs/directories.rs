@@ -83,7 +83,7 @@ impl Directories {
         failed
     }
 
-    /// Stops using a failed directory, which may have the logs of `keys`.
+    /// Stops using a failed log directory, and marks the replicas in `keys` as lost with it.
     pub(super) fn retire(&self, directory: usize, keys: &[ReplicaKey]) {
         let replica = LostReplica { directory, is_confirmed: false };
         self.lock_lost().extend(keys.iter().map(|key| (*key, replica)));
@@ -177,8 +177,8 @@ impl Directories {
         errors
     }
 
-    /// Remembers that replicas whose directories are missing may have had records. The first
-    /// directory with space stores the entries.
+    /// Writes placeholder checkpoint entries for replicas whose logs are missing, so that the next
+    /// start does not treat them as new and empty. Uses the first log directory with space.
     pub(super) fn record_lost(&self, lost: &[(Name, CheckpointOffsets)]) {
         let mut order: Vec<usize> = self.working().map(|(at, _)| at).collect();
         order.sort_by_key(|at| !self.health.has_space(*at));
@@ -190,8 +190,8 @@ impl Directories {
         }
     }
 
-    /// Stores the ids of the current directories in each of them. The old lists are the only
-    /// evidence of a missing directory, so the entries of lost replicas are synced first.
+    /// Writes the ids of all current log directories into each of them. That overwrites the only
+    /// evidence of a missing directory, so it first syncs the checkpoint entries of lost replicas.
     pub(super) fn record_log_dirs(&self) {
         let in_use: Vec<&LogDirectory> = self.in_use().map(|(_, it)| it).collect();
         let ids: Vec<Uuid> = in_use.iter().map(|it| it.id).collect();

@@ -16,13 +16,14 @@ use super::directories::Directories;
 use super::placement::ReplicaKey;
 use super::stray_store::{StrayStore, names_in, remove_files};
 
-/// What a metadata update reveals about deleted topics and removed replicas, in addition to the
-/// deletion proofs that are stored in its image.
+/// The parts of a metadata update, besides its image, that show which topics and replicas were
+/// removed on purpose. They decide which logs are safe to delete.
 pub struct Evidence<'a> {
-    /// The previous image, if it came over the same metadata stream. The update then consists of
-    /// that controller's decisions, so a topic or replica that it removes was removed on purpose.
+    /// The previous metadata image, if it came from the same controller on the same stream. A topic
+    /// or replica that has disappeared since that image was removed on purpose, not lost.
     pub continues: Option<&'a ClusterImage>,
-    /// The records of deletions that the active controller made in its term but could not store.
+    /// Records of topic and replica deletions that the active controller made in its term, but
+    /// could not write to the metadata store.
     pub deletion_proofs: &'a [DeletionProof],
 }
 
@@ -30,7 +31,7 @@ pub struct Evidence<'a> {
 pub struct ClosedLog {
     pub key: ReplicaKey,
     pub id: TopicPartition,
-    /// Index into the log directories.
+    /// The index of the log directory that contains the log.
     pub directory: usize,
     pub log: Log,
     pub high_watermark: i64,
@@ -50,13 +51,13 @@ impl ClosedLog {
 
 /// The directory of a closed log that must be deleted, or renamed and kept unserved (a stray).
 pub(super) struct Departure {
-    /// Index into the log directories.
+    /// The index of the log directory that contains the log.
     directory: usize,
     name: Name,
     /// The reason to record if the log is kept on disk instead of being deleted.
     reason: Reason,
     checkpointed: Option<CheckpointOffsets>,
-    /// The summary of the log, if it was open.
+    /// The log's offset range, last leader epoch and size. `None` if the log was never opened.
     summary: Option<Summary>,
 }
 
@@ -128,7 +129,7 @@ impl Disposer {
             let here = || departures.iter().filter(|it| it.directory == at);
             let names: BTreeSet<&Name> = here().map(|it| &it.name).collect();
             // Remove the checkpoint entries first, or they might apply to the next topic of that
-            // name. Continue after an error: a full disk rejects the write, but needs the deletion.
+            // name. Continue if that fails, because deleting the logs is what frees a full disk.
             if !names.is_empty()
                 && let Err(error) = directory.forget(|name| names.contains(name))
             {
@@ -157,8 +158,8 @@ impl Disposer {
             Some(id) if self.proofs().is_deleted(image, id) => {
                 return delete(partition_log::Reason::TopicDeleted);
             }
-            // Delete an empty log, unless its topic may only be missing from the metadata: then the
-            // log shows that the partition existed.
+            // Delete an empty log. The exception is a log whose topic the metadata may have lost
+            // (`unassigned`), which is kept as evidence that the partition existed.
             None if stray::is_blank(&path) => return delete(partition_log::Reason::Empty),
             _ => {}
         }

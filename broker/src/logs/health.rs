@@ -20,8 +20,8 @@ use super::budget::{Budget, ByteSize, Purpose};
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
     Available,
-    /// A write has failed. The directory is unwritable, but the controller is not told before the
-    /// broker has tried to free space.
+    /// A write has failed for lack of space. The directory rejects appends, but the broker tries to
+    /// free space before it tells the controller.
     Exhausted {
         error: String,
         needed_bytes: u64,
@@ -38,7 +38,8 @@ pub struct DiskStatus {
     /// Whether the controller tracks the state of each replica. If not, it can only take the whole
     /// broker out of service, so one full directory stops the writes to all.
     is_per_directory: bool,
-    /// Whether the logs have been recovered. Until then a restart costs nothing.
+    /// Whether startup log recovery has finished. Until then, restarting after a disk failure costs
+    /// nothing.
     has_recovered: bool,
     /// The file or directory whose failure ends the process, and the error.
     failure: Option<(PathBuf, String)>,
@@ -298,8 +299,8 @@ impl DiskHealth {
         self.has_failed(at)
     }
 
-    /// Ends the process. With several log directories, a new one continues without the one that
-    /// contains `path` (`offline_dirs`).
+    /// Makes the broker process exit because of a disk error at `path`. With several log
+    /// directories, it restarts without the failed one (see `offline_dirs`).
     pub fn abort(&self, path: &Path, error: &dyn Display) {
         self.update(|status| {
             let is_first = !status.has_failed();

@@ -15,7 +15,8 @@ use super::stray_store::{StrayEntry, StrayStore};
 
 /// Where the records of a replica are.
 pub(super) enum Location {
-    /// In this one of `log.dirs`. `has_topic_id`: its `partition.metadata` was read and matches.
+    /// The log is in the log directory with this index. `has_topic_id` is true if its
+    /// `partition.metadata` file has the expected topic id.
     Log { directory: usize, has_topic_id: bool },
     /// In a stray (a log that was set aside). `replaces_blank`: an empty log had taken its place.
     Stray { entry: Box<StrayEntry>, replaces_blank: bool },
@@ -30,7 +31,7 @@ pub(super) enum Location {
 pub(super) struct Locator<'a> {
     pub(super) directories: &'a Directories,
     pub(super) strays: &'a StrayStore,
-    /// Whether these are the replicas of the first metadata update.
+    /// Whether the broker is starting up, that is, applying its first metadata update.
     pub(super) is_startup: bool,
     /// Whether the log directories were last used with another cluster, and so have no record of
     /// this cluster's replicas. Such directories are accepted if that cluster had no topics.
@@ -62,9 +63,9 @@ impl Locator<'_> {
                 // durable. Otherwise it may belong to a deleted topic that a power loss brought
                 // back.
                 Ok(None) if was_synced() => logs.push((at, false)),
-                // A partially written topic id in a log that was never synced may also be a deleted
-                // topic's. An unreplicated log is kept anyway, and the file is completed when the
-                // log is opened.
+                // Treat a never-synced log with a half-written topic id as corrupt, because it may
+                // belong to a deleted topic. A partition's only replica is kept anyway, and its
+                // topic id is rewritten when the log is opened.
                 Err(_)
                     if is_replicated
                         && !was_synced()
@@ -87,8 +88,8 @@ impl Locator<'_> {
                 !directories.iter().any(|it| it.checkpointed(name).is_some_and(is_later));
             (is_latest && logs.iter().all(|log| stray::is_blank(&path(log.0)))).then_some(entry)
         });
-        // Of several logs, one with records is preferred, and then one that was never left out of
-        // `log.dirs`.
+        // If several log directories have this partition, prefer a non-empty log, and then one in a
+        // directory that the broker's last run used.
         let rank =
             |at: usize| (!stray::is_blank(&path(at)), !directories.was_left_out(&directories[at]));
         logs.sort_by_key(|log| rank(log.0));
@@ -125,8 +126,9 @@ impl Locator<'_> {
     fn may_have_had(&self, key: ReplicaKey, name: &Name) -> bool {
         let directories = self.directories;
         let is_present = |id: &_| directories.iter().any(|it| it.id == *id);
-        // Each log directory records only its own replicas, so a new or missing one may hide a lost
-        // log. After startup, a partition without a directory is new.
+        // At startup, a new or missing log directory means that this replica's log may have been
+        // lost, because each directory lists only its own replicas. After startup, a partition
+        // without a log is simply new.
         let may_lack_directory = |directory: &LogDirectory| {
             let has_all =
                 directory.last_log_dirs.as_ref().is_some_and(|ids| ids.iter().all(is_present));

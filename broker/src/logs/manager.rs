@@ -45,7 +45,7 @@ pub struct LogManager {
     disposer: Disposer,
     replacements: Replacements,
     copies: RepairCopies,
-    /// Whether the first update has been applied, so that each of its replicas is open or offline.
+    /// Whether startup log recovery has finished: every assigned replica is open or marked offline.
     has_recovered: AtomicBool,
 }
 
@@ -128,8 +128,9 @@ impl LogManager {
         self.disposer.sweep(image, &assigned.map(|it| name_of(&it.id)).collect());
     }
 
-    /// Completes the startup, once every replica is open or offline. `is_assigned` is true for
-    /// those, and `write_checkpoints` must pass all open logs to [`Self::write_checkpoints`].
+    /// Finishes startup log recovery and writes the first checkpoints. Call it once every assigned
+    /// replica is open or offline. `write_checkpoints` must pass all open logs to
+    /// [`Self::write_checkpoints`].
     pub fn complete_recovery(
         &self,
         image: &ClusterImage,
@@ -296,7 +297,7 @@ impl LogManager {
         let health = self.health().clone();
         drop(blocking::run(move || {
             for path in paths {
-                // The log may have been moved or deleted meanwhile.
+                // Ignore NotFound, because the log may have been moved or deleted meanwhile.
                 if let Err(error) = partition_log::sync_directory(&path)
                     && error.source.kind() != io::ErrorKind::NotFound
                 {
@@ -345,8 +346,8 @@ impl LogManager {
     ) -> Result<DeletedLog, StorageError> {
         let (path, report) =
             (directory.path_of(&name), |error: &StorageError| self.health().report(error));
-        // Continue after an error: a full disk rejects the write, but needs the deletion. The next
-        // checkpoint stores the entry.
+        // Continue if the checkpoint write fails, because deleting the log is what frees a full
+        // disk. The next periodic checkpoint writes the entry.
         directory.write(|| vec![(name, CheckpointOffsets::UNCOPIED)]).inspect_err(report).ok();
         let reason = partition_log::Reason::Interrupted;
         let deleted = DeletedLog::rename(&path, Uuid::new_v4(), reason).inspect_err(report)?;
@@ -368,8 +369,7 @@ impl LogManager {
     pub fn mark_clean_shutdown(&self, broker_epoch: i64, had_recovered: bool) {
         for (_, directory) in self.directories.working() {
             let epoch = match directory.clean_epoch {
-                // Write no marker if the last shutdown was unclean and log recovery has not
-                // finished.
+                // Skip the clean shutdown marker: the logs still need recovery from the last crash.
                 None if !had_recovered => continue,
                 Some(last) if broker_epoch < 0 => last,
                 _ => broker_epoch,

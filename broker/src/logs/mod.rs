@@ -2,12 +2,12 @@
 //! hands out open logs and takes closed ones back. It knows nothing of roles or replication.
 //!
 //! ```text
-//!  manager --+-- locating, opening   from a directory to a log, or to an offline replica
-//!            +-- copies, budget      a lost replica is copied again only if it fits
-//!            +-- disposal            an unassigned log is deleted on proof, or becomes a stray
-//!            +-- stray_store         logs that are kept but not served
-//!            +-- restoring           a stray replaces a log
-//!            +-- moving              from one log directory to another
+//!  manager --+-- locating, opening   finds and opens a replica's log, or marks it offline
+//!            +-- copies, budget      re-replicates a lost log only if it fits on disk
+//!            +-- disposal            deletes an unassigned log if that is safe, or keeps it
+//!            +-- stray_store         strays: logs that are kept but not served
+//!            +-- restoring           makes a stray the replica's log again
+//!            +-- moving              moves a log to another log directory
 //!            +-- inventory           what the disks hold, for a metadata recovery
 //!            '-- directories --+-- checkpoints   the files of one directory
 //!                              +-- placement     which directory holds which replica

@@ -1,4 +1,5 @@
-//! The files and checkpoints of a move between log directories, and what a crash leaves of one.
+//! Moves a log's files and checkpoint entries to another log directory, and cleans up after moves
+//! that a crash interrupted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,7 +45,8 @@ pub struct Relocation {
     name: Name,
     to: usize,
     future: FutureLog,
-    /// Set once the original may be gone, after which the copy must not be discarded.
+    /// Whether the switch to the target directory has begun. From then on the source log may be
+    /// gone, so the copy in the target must be kept.
     is_committed: bool,
 }
 
@@ -116,7 +118,7 @@ impl Relocation {
         slot.write(log, high_watermark)?;
         self.is_committed = true;
         let original = log.switch_to(&self.future, Uuid::new_v4());
-        // End the process on an error: only a startup can tell which directory has the log then.
+        // Exit if the switch fails: only startup recovery can tell which directory has the log.
         remove_files(original.inspect_err(|error| health.abort(&error.path, error))?);
         Ok(slot)
     }
@@ -143,8 +145,9 @@ pub(super) fn finish_interrupted(directories: &Directories) {
             mutants::reach(RecoveryPath::InterruptedMove);
             let holders = directories.iter().filter(|it| it.path.join(&copy.name).is_dir());
             let holders: BTreeSet<Uuid> = holders.map(|it| it.id).collect();
-            // An existing log normally wins over the copy. But if the broker last ran without this
-            // directory, that log may have been created since and be incomplete.
+            // Discard the interrupted move's copy if the partition has a log. The exception is a
+            // complete copy in a directory that the last run did not use: a log elsewhere may have
+            // been recreated in that run, and be incomplete.
             let is_superseded = holders.contains(&directory.id)
                 || !(holders.is_empty() || copy.is_complete && directories.was_left_out(directory));
             match (is_superseded, copy.is_complete) {

@@ -9,7 +9,7 @@
 //!
 //! A leader with an empty log in place of a lost one would reuse offsets. So a replica in the ISR
 //! or the ELR, which may be elected, never gets an empty log for one that is lost or does not open.
-//! Any other replica is fetched again from its leader, and its old directory becomes a stray.
+//! Any other replica is fetched again from its leader, and its old directory is kept unserved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -112,13 +112,14 @@ fn is_loss_accepted(state: &metadata::Partition, me: BrokerId) -> bool {
 struct Opening<'a> {
     request: &'a OpenRequest<'a>,
     name: Name,
-    /// Index into the log directories.
+    /// The index of the log directory in which to open the log.
     directory: usize,
     location: Location,
     criticality: Criticality,
     /// Whether the new log re-replicates a lost one, and had to pass the disk space check.
     is_copy: bool,
-    /// The size of the leader's log, if it was requested.
+    /// The size of the leader's log, if it was fetched to check that re-replicating it fits on
+    /// disk.
     leader_bytes: Option<u64>,
 }
 
@@ -141,7 +142,7 @@ pub(super) struct Opener<'a> {
     pub(super) copies: &'a RepairCopies,
     pub(super) shared: &'a Arc<Shared>,
     pub(super) threads: usize,
-    /// Whether these are the replicas of the first metadata update.
+    /// Whether the broker is starting up, that is, applying its first metadata update.
     pub(super) is_startup: bool,
 }
 
@@ -232,7 +233,8 @@ impl Opener<'_> {
             Location::Lost => {
                 directories.are_fewer() || self.copies.is_waiting(key) || was_deferred()
             }
-            // A replica may only look new, because a crash or an error interrupted its re-creation.
+            // Check the space for a seemingly new replica too: it may be a lost one whose
+            // re-creation was interrupted by a crash or an error.
             Location::New => {
                 self.is_startup && directories.are_fewer() || self.copies.is_waiting(key)
             }
@@ -260,7 +262,8 @@ impl Opener<'_> {
         })
     }
 
-    /// The checkpoint entry that tells the next process about a replica without a log.
+    /// The placeholder checkpoint entry that tells the next start that this replica's log was lost.
+    /// `None` if `error` does not mean a lost log.
     fn lost_entry(&self, error: &OpenError) -> Option<CheckpointOffsets> {
         match error {
             OpenError::Lost if !self.directories.are_fewer() => Some(CheckpointOffsets::LOST),
@@ -338,8 +341,8 @@ impl Opener<'_> {
             directory.high_watermarks().recover(key, &log, checkpointed.high_watermark);
         if let Location::Stray { replaces_blank, .. } = location {
             high_watermark = high_watermark.max(checkpointed.high_watermark);
-            // Protect the whole restored log from truncation: it replaces an empty log, the
-            // leader's may be empty too, and the restored high watermark may be unknown.
+            // Protect all restored records from truncation. This replica was empty until now, so
+            // the leader may be empty too, and the restored log's high watermark may be unknown.
             if *replaces_blank {
                 log.set_hold(Some(log.log_start_offset()))?;
             }
@@ -366,14 +369,16 @@ impl Opener<'_> {
         Ok(OpenedLog { log, high_watermark, slot })
     }
 
-    /// Makes the next attempt choose another directory if this one is full.
+    /// Reports an out-of-space error, so that the next attempt to open the log avoids this
+    /// directory.
     fn report_no_space(&self, error: &StorageError) {
         if error.is_out_of_space() {
             self.directories.health().report(error);
         }
     }
 
-    /// Opens the log, or an empty one in place of a corrupt log that other replicas have.
+    /// Opens a replica's log. If it is corrupt and can be re-replicated, starts an empty log
+    /// instead.
     fn open_log(
         &self,
         opening: &Opening<'_>,
@@ -403,8 +408,8 @@ impl Opener<'_> {
             },
         });
         match opened {
-            // These errors do not mean that the log is corrupt. If creating a new log fails, the
-            // disk is at fault, unless a regular file occupies the directory's name.
+            // Report these errors as disk problems, not log corruption. Failing to create a new log
+            // is one too, unless a regular file occupies the partition directory's name.
             Err(LogError::Storage(error))
                 if opening.is_new() && !path.is_file()
                     || error.is_out_of_space()
@@ -420,8 +425,8 @@ impl Opener<'_> {
                 if let Some(error) = errors.remove(&opening.directory) {
                     return Err(error.into());
                 }
-                // Delete an empty log left by an earlier attempt, or each retry would set another
-                // aside.
+                // Delete an empty log left by an earlier failed open. Keeping it like a corrupt log
+                // would add one renamed directory per retry.
                 if !self.is_startup && stray::is_blank(&path) {
                     let reason = partition_log::Reason::Interrupted;
                     remove_files(DeletedLog::rename(&path, Uuid::new_v4(), reason)?);

@@ -90,7 +90,7 @@ mod tests {
         (Uuid::nil(), partition)
     }
 
-    /// Three directories with two, one and no replicas.
+    /// A test placement in which directory 0 has two replicas, directory 1 has one and 2 has none.
     fn uneven() -> Placement {
         let mut placement = Placement::new(3);
         for (partition, directory) in [(0, 0), (1, 0), (2, 1)] {

@@ -14,12 +14,14 @@ use super::placement::ReplicaKey;
 use super::stray_store::{StrayEntry, StrayError, StrayStore};
 use crate::clock::now_ms;
 
-/// An operator's request that this broker lead a partition with the records of a set-aside log, or
-/// of a follower that refused to truncate them. Dropping it withdraws the request.
+/// An operator's request to make this broker a partition's leader, to recover records that the
+/// current leader lacks. They come from an unserved log on disk (`stray`), or from this broker's
+/// follower replica, which refused to truncate them. Dropping the value withdraws the request.
 pub struct Replacement {
     pub key: ReplicaKey,
     pub stray: Option<StrayId>,
-    /// The election must start a leader epoch above this one.
+    /// The highest leader epoch of the log to restore and of the current replica. The unclean
+    /// election must start a higher one.
     pub log_epoch: i32,
 }
 
@@ -71,7 +73,8 @@ impl Replacements {
             .collect()
     }
 
-    /// Checks that a set-aside log suffix continues `log`, and that the disk has space for it.
+    /// Checks that `suffix`, a log tail saved before a truncation, can be put back into `log`: it
+    /// must leave no gap, match the preceding leader epoch, and fit on disk.
     pub fn check_splice(&self, log: &Log, suffix: &StrayEntry) -> Result<(), StrayError> {
         let start_offset = suffix.stray.start_offset;
         let continues = start_offset <= log.log_end_offset()
@@ -97,8 +100,8 @@ impl Replacements {
         }
     }
 
-    /// Replaces the end of a log with a set-aside suffix. The replaced records are set aside in
-    /// turn.
+    /// Puts a log tail that was saved before a truncation back into the log. Any records that it
+    /// overwrites are first saved in the same way.
     fn splice(&self, closed: &mut ClosedLog, entry: &StrayEntry) -> Result<(), StrayError> {
         let (log, start_offset) = (&mut closed.log, entry.stray.start_offset);
         self.check_splice(log, entry)?;

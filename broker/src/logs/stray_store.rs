@@ -42,7 +42,8 @@ pub enum StrayError {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StrayEntry {
     pub stray: Stray,
-    /// If the stray holds only the end of a log: the leader epoch of the record before its first.
+    /// For a log tail saved before a truncation, the leader epoch of the record just before it.
+    /// `None` for a whole log.
     pub(super) previous_epoch: Option<i32>,
     pub(super) is_held: bool,
     recovery_point: i64,
@@ -95,7 +96,8 @@ impl StrayEntry {
         let topic_id = partition_log::topic_id_of(&path).ok().flatten();
         let description = stray::read_description(&path).ok().flatten();
         let description = description.map(|it| serde_json::from_slice::<Self>(&it).ok());
-        // A stray that holds only the end of a log must not be restored as a whole log.
+        // Detect a directory that may hold only a truncated log tail, because that must not be
+        // restored as a whole log.
         let may_be_suffix = description
             .as_ref()
             .is_some_and(|it| it.as_ref().is_none_or(|it| it.previous_epoch.is_some()));
@@ -126,8 +128,8 @@ impl StrayEntry {
         ))
     }
 
-    /// Adds the topic id and the offsets if the files were unreadable when the entry was created,
-    /// and are readable now.
+    /// Rereads the topic id and offsets of an unserved log (a stray) whose files were unreadable
+    /// before. Returns the updated entry, or `None` if nothing changed.
     fn completed(&self) -> Option<Self> {
         let may_be_unread = self.is_held || self.stray.reason != Reason::Unassigned;
         let summary = (self.stray.size_bytes == 0 && may_be_unread)
@@ -147,12 +149,12 @@ impl StrayEntry {
         Some(Self { stray, is_held, ..self.clone() })
     }
 
-    /// Whether the stray holds only the end of a log.
+    /// Whether this is only a log tail that was saved before a truncation, instead of a whole log.
     pub fn is_suffix(&self) -> bool {
         self.previous_epoch.is_some()
     }
 
-    /// The checkpointed offsets with which the stray's log is opened.
+    /// The checkpoint offsets to use when this unserved log is reopened as a replica's log.
     pub(super) fn checkpointed(&self) -> CheckpointOffsets {
         CheckpointOffsets {
             high_watermark: self.stray.high_watermark,
@@ -207,7 +209,8 @@ impl StrayStore {
         completed.stray
     }
 
-    /// Whether a stray with records would become this partition's log if its topic were restored.
+    /// Whether this broker keeps a non-empty, unserved log of the partition that it would serve
+    /// again if the topic were restored.
     pub fn can_restore(&self, topic: &str, partition: i32) -> bool {
         self.lock().values().any(|StrayEntry { stray, path, .. }| {
             (&*stray.topic, stray.partition) == (topic, partition)
@@ -217,7 +220,7 @@ impl StrayStore {
         })
     }
 
-    /// Forgets the strays in a log directory that has failed.
+    /// Stops tracking the unserved logs (strays) in a failed log directory.
     pub(super) fn forget_in(&self, log_dir: &Path) {
         self.lock().retain(|_, it| it.path.parent() != Some(log_dir));
     }
@@ -230,7 +233,7 @@ impl StrayStore {
         self.lock().get(id).filter(|it| it.path.exists()).cloned().ok_or(StrayError::NotFound)
     }
 
-    /// The strays that can become the log of a replica again, with the most complete one last.
+    /// The partition's unserved logs (strays) that may be served again, the most complete one last.
     pub(super) fn returning(&self, (topic_id, partition): ReplicaKey) -> Vec<StrayEntry> {
         let first = StrayId { topic_id: Some(topic_id), partition, ..StrayId::default() };
         let mut found: Vec<StrayEntry> = self
@@ -336,8 +339,8 @@ impl StrayStore {
         stray::remove_description(path)
     }
 
-    /// Relabels a stray with this topic, so that it becomes the log when its partition is assigned
-    /// to this broker.
+    /// Gives an unserved log (a stray) this topic name and id, so that it is served once that
+    /// topic's partition is assigned to this broker.
     pub fn adopt(&self, id: &StrayId, topic: String, topic_id: Uuid) -> Result<(), StrayError> {
         Ok(self.update(self.get(id)?, |entry| {
             (entry.stray.topic, entry.stray.topic_id) = (topic, Some(topic_id));
@@ -345,12 +348,13 @@ impl StrayStore {
         })?)
     }
 
-    /// Deletes a stray at an operator's request.
+    /// Deletes an unserved log (a stray) at an operator's request.
     pub fn discard(&self, id: &StrayId) -> Result<(), StrayError> {
         Ok(self.delete(&self.get(id)?, partition_log::Reason::Operator)?)
     }
 
-    /// Changes the description of a stray, and its topic id if that differs.
+    /// Applies `change` to the entry of an unserved log (a stray), and writes the entry to disk.
+    /// Also rewrites the log's topic id if that changed.
     pub(super) fn update(
         &self,
         mut entry: StrayEntry,
@@ -392,7 +396,7 @@ pub(super) fn names_in(log_dir: &Path) -> Vec<String> {
     names
 }
 
-/// Removes the files in the background, since the time that takes grows with their size.
+/// Removes a deleted log's files in the background, because large files take long to remove.
 pub(super) fn remove_files(deleted: DeletedLog) {
     drop(crate::blocking::run(move || {
         if let Err(error) = deleted.remove() {

@@ -15,7 +15,7 @@ struct Contact {
     last_ms: i64,
     /// When the follower's latest burst of Fetch requests began.
     burst_ms: i64,
-    /// When its previous burst began.
+    /// When the follower's second most recent burst of Fetch requests began.
     previous_burst_ms: Option<i64>,
 }
 

@@ -22,7 +22,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to look for lost replicas whose log size must be requested from the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Replicas with one leader, grouped by topic.
+/// The replicas whose log sizes to request from one leader, grouped by topic.
 type Wanted = Vec<(ReplicaKey, TopicPartition)>;
 type Sizes = Vec<(ReplicaKey, Option<u64>)>;
 

@@ -63,7 +63,8 @@ impl FailureMonitor {
 
     async fn confirm(&self) {
         let (logs, me) = (self.replicas.logs(), self.replicas.options().me);
-        // List the replicas first. They are offline, so no later state report can show them online.
+        // List the lost replicas before catching up with the controller. They are already offline,
+        // so no state report that this broker sends afterwards can mark them online.
         let keys = logs.directories().unconfirmed();
         if self.replicas.states().is_reporting()
             || self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_err()

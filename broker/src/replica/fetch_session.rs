@@ -28,9 +28,9 @@ pub struct SessionKey {
     pub partition: i32,
 }
 
-/// The replica that an entry of a session reads.
+/// The local replica of one partition in a fetch session, and the subscription to its changes.
 pub struct Hosted {
-    /// The cached result of the lookup; `None` while this broker does not host the partition.
+    /// The cached local replica, or `None` while this broker does not host the partition.
     pub partition: Option<Arc<Partition>>,
     pub subscription: Option<usize>,
 }
@@ -68,7 +68,8 @@ impl FetchSession {
         }
     }
 
-    /// Adds a partition or updates its fetch parameters, and makes it a candidate for this fetch.
+    /// Adds a partition to the session or updates its fetch parameters, so that this fetch reads
+    /// it.
     pub fn want(
         &mut self,
         key: SessionKey,
@@ -110,12 +111,12 @@ impl FetchSession {
         }
     }
 
-    /// The partitions to check now, without duplicates.
+    /// The session indexes of the partitions that this fetch must read, without duplicates.
     pub fn candidates(&mut self) -> Vec<u32> {
         self.partitions.candidates(self.signal.take())
     }
 
-    /// Records the outcome of reading a candidate.
+    /// Records the outcome of reading a partition, which decides whether the next fetch rereads it.
     pub fn record_outcome(&mut self, index: u32, look: ReadOutcome) {
         self.partitions.record_outcome(index, look);
     }
@@ -139,7 +140,8 @@ impl FetchSession {
         }
     }
 
-    /// Checks all partitions again if a fetch may read records that the previous one could not.
+    /// Rechecks all partitions when the client switches from `read_committed` to
+    /// `read_uncommitted`, which may make more records visible.
     pub fn track_isolation(&mut self, read_committed: bool) {
         if std::mem::replace(&mut self.read_committed, read_committed) && !read_committed {
             self.recheck_all();
@@ -243,7 +245,7 @@ impl FetchSessions {
     }
 }
 
-/// The replica that an entry reads, or why there is none.
+/// Returns the local replica of a fetch session's partition, or an unknown-topic error.
 pub fn hosted(entry: &Entry) -> Result<&Arc<Partition>, ReplicaError> {
     entry.hosted.partition.as_ref().ok_or(if entry.key.topic_id.is_nil() {
         ReplicaError::UnknownTopicOrPartition

@@ -73,18 +73,17 @@ enum Change {
 struct Following {
     partition: Arc<Partition>,
     leader_epoch: i32,
-    /// The number of the first request whose response applies to this partition. Responses to
-    /// earlier ones are ignored.
+    /// Responses to Fetch requests numbered below this are ignored for this partition.
     since_request: u64,
-    /// The number of the first request with this replica's current position. Two requests may be in
-    /// flight, and the second may return the same records as the first.
+    /// The number of the first Fetch request that carries the current fetch offset. Records in
+    /// earlier responses are dropped, because two pipelined requests may return the same ones.
     positioned_by: u64,
     /// The log start offset that was last sent to the leader. The leader completes DeleteRecords
     /// only when its followers have deleted the records too.
     sent_log_start_offset: i64,
     /// Whether the leader's fetch session includes this partition.
     in_session: bool,
-    /// Whether the leader has sent records, and so skips this partition until a request names it.
+    /// Whether the leader has sent records, and sends no more until it gets the new fetch offset.
     is_suspended: bool,
     /// Whether the log is waiting for a sync. Responses for this partition are ignored until a
     /// request reports the position after the sync.
@@ -113,7 +112,8 @@ struct Fetcher {
     throttled_until: Option<Instant>,
     session_id: i32,
     session_epoch: i32,
-    /// Whether the leader's session cache was full. Every request then asks for a session again.
+    /// Whether the leader's fetch session cache was full. Each request then asks for a session
+    /// again.
     session_rejected: bool,
     /// Whether a fetch has succeeded on this connection.
     has_responded: bool,
@@ -126,7 +126,7 @@ struct Fetcher {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ForkCheck {
     Due,
-    /// The record at this offset has been requested.
+    /// The follower has requested its last record, at this offset, to compare it with the leader's.
     Fetching(i64),
     Done,
 }
@@ -394,8 +394,8 @@ impl Fetcher {
             {
                 self.retries.insert((Instant::now() + HALT_POLL, key));
             }
-            // Skip a replica that has stopped replicating, or whose role has changed. In the second
-            // case a `Change` is on its way.
+            // Skip a replica that has stopped replicating or no longer follows this leader. After a
+            // role change, this fetcher will receive the new assignment.
             let Ok(position) = position else {
                 continue;
             };
@@ -436,9 +436,9 @@ impl Fetcher {
             });
         }
         let is_held_back = self.throttled_until.is_some() || !self.flushes.is_empty();
-        // Skip a request without partitions if they are waiting for the throttle or a sync and
-        // there is no session, since the leader would respond at once. Also skip it if another
-        // request is in flight and there is nothing to remove from the session.
+        // Do not send an empty Fetch request in two cases. Without a session, while partitions wait
+        // for the throttle or an fsync, the leader would respond at once. With a request already in
+        // flight and no partitions to forget, it would add nothing.
         let is_useless = self.session_epoch == 0 && is_held_back
             || !self.in_flight.is_empty() && self.forgotten.is_empty();
         if topics.is_empty() && is_useless {
@@ -503,8 +503,9 @@ impl Fetcher {
                     continue;
                 }
                 if request < following.positioned_by {
-                    // This response is for an outdated fetch offset, so use only its offsets, and
-                    // not even those if this log may still diverge from the leader's.
+                    // This response is for an outdated fetch offset, so drop its records and use
+                    // only the leader's offsets. Skip it entirely if this log may diverge from the
+                    // leader's.
                     if data.error_code != ErrorCode::None.code()
                         || data.diverging_epoch.end_offset >= 0
                         || matches!(following.fork_check, ForkCheck::Fetching(_))
@@ -525,8 +526,9 @@ impl Fetcher {
                         self.stale.insert(key);
                     }
                     PartitionOutcome::Delayed { backoff } => {
-                        // Ignore the responses to requests in flight: they are for the old fetch
-                        // offset, and a halted replica truncates its log before it resumes.
+                        // Ignore the responses to requests in flight. They are for the old fetch
+                        // offset, and the log may be truncated before this partition is fetched
+                        // again.
                         following.since_request = self.requests_sent + 1;
                         let due = Instant::now() + following.retry.max(backoff);
                         following.retry = (following.retry * 2).min(RETRY_MAX);
@@ -547,7 +549,7 @@ impl Fetcher {
 /// The effect of a Fetch response on one partition.
 enum PartitionOutcome {
     Nothing,
-    /// The next request must report the replica's new position.
+    /// The replica's position has changed, so the next Fetch request must report it.
     Advanced,
     /// The partition leaves the session, usually because the fetch or the append failed. It is
     /// fetched again after `backoff` at the earliest.

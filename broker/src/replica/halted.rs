@@ -22,7 +22,7 @@ use crate::logs::{LogManager, StrayError};
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 /// How often followers that refused to truncate (halted) are checked against the metadata.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Backoff after a failed attempt to copy the records, for example for lack of space.
+/// The backoff after failing to save the records that a follower must truncate, as on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -35,14 +35,16 @@ pub enum HaltError {
     Replica(#[from] ReplicaError),
 }
 
-/// The followers that refused to truncate (halted), each with the halt that was last reported.
+/// The followers that stopped fetching to avoid truncating committed records, each with the
+/// [`Halt`] that was last reported for it.
 type Registry = BTreeMap<ReplicaKey, (Arc<Partition>, Option<Halt>)>;
 
 #[derive(Default)]
 pub(super) struct Halts {
     registry: Mutex<Registry>,
     added: Notify,
-    /// Keeps an operator's command and the background task from copying the same records.
+    /// Held while a follower's records are saved before a truncation, so that an operator's command
+    /// and the background task do not both save them.
     copying: Mutex<()>,
 }
 
@@ -56,7 +58,7 @@ impl Halts {
         self.registry.lock().expect("no panic under this lock")
     }
 
-    /// Returns the halted replicas, and forgets those whose halt has ended.
+    /// Returns the followers that still refuse to truncate, and stops tracking the others.
     fn current(&self) -> Vec<Arc<Partition>> {
         let mut registry = self.lock();
         registry.retain(|_, (partition, _)| partition.halt().is_some());
@@ -118,7 +120,8 @@ pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
     }
 }
 
-/// Reports each halted replica, or resumes it if that is allowed. Returns false after a failure.
+/// Handles each follower that refused to truncate: resumes it if the truncation is allowed, as
+/// after an unclean election, and otherwise reports it. Returns false if any of that failed.
 fn check_halted(replicas: &Replicas, image: &ClusterImage) -> bool {
     let (halts, options) = (replicas.halts(), replicas.options());
     let by_default =

@@ -64,7 +64,7 @@ impl Hosted {
     pub(super) fn find(&self, key: ReplicaKey) -> Result<Arc<Partition>, ReplicaError> {
         self.get(key).ok_or_else(|| match self.lock_offline().get(&key) {
             Some((_, cause)) => ReplicaError::Storage(cause.clone()),
-            // The topic exists, or its id would not be known: another broker has the partition.
+            // The caller has resolved the topic id, so the partition must be on another broker.
             None => ReplicaError::NotLeader,
         })
     }

@@ -51,7 +51,7 @@ pub struct IsrChanges {
 
 type Partitions = BTreeMap<ReplicaKey, Arc<Partition>>;
 
-/// The state of the task between events.
+/// The pending ISR proposals, and the follower activity that the ISR task tracks between checks.
 #[derive(Default)]
 struct Changes {
     /// Proposals that await a response. No other change is proposed for their partitions meanwhile,
@@ -67,7 +67,8 @@ struct Changes {
     controller_since_ms: i64,
     /// Active brokers that have stopped fetching.
     silent: BTreeSet<BrokerId>,
-    /// The time of each broker's latest fetch, as of the last check for silence.
+    /// The time of each broker's latest fetch, as of the last check for brokers that stopped
+    /// fetching.
     fetched_ms: BTreeMap<BrokerId, i64>,
 }
 
@@ -111,8 +112,8 @@ impl IsrChanges {
             if !changes.open.is_empty() {
                 let open = changes.open.len();
                 self.submit(&mut changes).await;
-                // Continue at once after progress: more proposals may be open than fit into one
-                // call.
+                // Skip the backoff if some ISR proposals completed: the rest may just not have fit
+                // into one controller call.
                 pause = if changes.open.len() < open { Duration::ZERO } else { RETRY_PAUSE };
             }
         }
@@ -122,8 +123,8 @@ impl IsrChanges {
     fn check_all(&self, changes: &mut Changes) {
         changes.waiting.clear();
         let all = self.replicas.all();
-        // While a broker is silent, check idle partitions too: an isolated leader must hand over,
-        // and a partition cannot detect that by itself.
+        // If a broker has stopped fetching, check idle partitions too. This leader may be isolated
+        // and have to resign, which an idle partition cannot detect by itself.
         let is_due = |it: &&Arc<Partition>| !changes.silent.is_empty() || !it.is_isr_idle();
         let due: Vec<Arc<Partition>> = all.iter().filter(is_due).cloned().collect();
         self.check_partitions(&due, changes);
@@ -204,8 +205,8 @@ impl IsrChanges {
         more
     }
 
-    /// Whether a silent broker has fetched since the last call. It may rejoin ISRs, but its fetch
-    /// session does not name idle partitions, so they would not be checked until their next record.
+    /// Whether a broker that had stopped fetching has resumed since the last call. It may rejoin
+    /// ISRs, but its incremental fetches omit idle partitions, so they trigger no ISR check there.
     fn any_broker_resumed_fetching(&self, changes: &mut Changes) -> bool {
         let Some(session_ms) = self.lease.session_ms() else { return false };
         let gap_max_ms = session_ms + self.options.fetch_wait_max_ms;
@@ -249,7 +250,7 @@ impl IsrChanges {
             let (partition, proposal) = &changes.open[&key];
             let settled = outcome.is_ok();
             match outcome {
-                // The metadata stream has already delivered the new ISR.
+                // Only log the change: the metadata stream has already delivered the new ISR.
                 Ok(_) => {
                     let isr: Vec<BrokerId> = proposal.isr.iter().map(|it| it.0).collect();
                     match isr.contains(&self.options.me) {
@@ -277,7 +278,8 @@ impl IsrChanges {
                 }
             }
             let Some((partition, _)) = changes.open.remove(&key) else { continue };
-            // Another follower may have caught up while this proposal was pending.
+            // Check the partition again, now or at the next metadata update, because another
+            // follower may have caught up while this proposal was pending.
             match settled {
                 true => self.check_partition(&partition, changes),
                 false => drop(changes.waiting.insert(key, partition.clone())),

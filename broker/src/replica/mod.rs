@@ -5,8 +5,8 @@
 //!  metadata update --> replicas --> partition (log + role, one short lock)
 //!    | plan: what an update changes, and in which order
 //!    | hosted: the open and the offline replicas; their logs come from `crate::logs`
-//!    | restoring, halted: commands on strays, and followers that must not truncate
-//!    | moving: from one log directory to another
+//!    | restoring, halted: restores unserved logs; tracks followers that refuse to truncate
+//!    | moving: moves a replica to another log directory
 //!                                    |  waiting: delayed produce and fetch requests
 //!                      fetcher ------+  follower side: a few tasks per leader broker
 //!                      throttles ----+  rate limits for replicas that are out of sync

@@ -67,8 +67,8 @@ impl DirectoryMoves {
         self.logs.directories().directory_of(key) == Some(directory)
     }
 
-    /// Queues a move, which replaces any other move of this replica. A move to its current
-    /// directory only cancels the other one.
+    /// Queues a move of the replica to log directory `to`, and cancels any earlier move of it. If
+    /// the replica is already in `to`, it stays there.
     pub fn request(self: &Arc<Self>, key: ReplicaKey, to: usize) -> Result<(), MoveError> {
         let partition = self.hosted.get(key).ok_or(MoveError::NoReplica)?;
         let mut queue = self.queue();
@@ -85,8 +85,8 @@ impl DirectoryMoves {
         let (copied_bytes, is_cancelled) = Default::default();
         let new = Arc::new(Move { key, partition, to, copied_bytes, is_cancelled });
         match queue.moves.remove(&key) {
-            // The cancelled move may still complete, so the new one is needed even if the replica
-            // is in the target directory now.
+            // Cancel the earlier move. It may complete anyway, so queue the new move even if the
+            // replica is in the target directory now.
             Some(previous) => previous.is_cancelled.store(true, Relaxed),
             None if is_there => return Ok(()),
             None => {}
@@ -106,7 +106,7 @@ impl DirectoryMoves {
         moves.map(|it| (it.partition.clone(), it.copied_bytes.load(Relaxed))).collect()
     }
 
-    /// The next move, or `None` if the worker must stop.
+    /// The next queued move between log directories, or `None` if the worker must stop.
     fn next(&self) -> Option<Arc<Move>> {
         let mut queue = self.queue();
         let next = queue.moves.values().next().cloned();
@@ -193,7 +193,8 @@ impl DirectoryMoves {
         Ok(copied_bytes)
     }
 
-    /// Blocks until the rate allows `bytes` since `last_block`.
+    /// Throttles a move between log directories: sleeps until copying `bytes` since `last_block` is
+    /// within the rate limit.
     fn pace(&self, job: &Move, bytes: u64, last_block: Instant) -> Result<(), MoveError> {
         loop {
             self.check_wanted(job)?;

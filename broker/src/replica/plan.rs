@@ -12,7 +12,7 @@ use super::hosted::OfflineReplica;
 /// The replicas of this broker before the update.
 pub(super) struct Local<'a> {
     pub(super) me: BrokerId,
-    /// Whether this is the first update.
+    /// Whether this is the first metadata update since the broker started.
     pub(super) is_startup: bool,
     pub(super) offline: Vec<OfflineReplica>,
     pub(super) is_open: &'a dyn Fn(ReplicaKey) -> bool,
@@ -23,7 +23,7 @@ pub(super) struct Local<'a> {
     pub(super) has_copy_size: &'a dyn Fn(ReplicaKey) -> bool,
 }
 
-/// A replica of this broker, and its partition in the new image.
+/// The key of a replica assigned to this broker, and its partition's state in the new metadata.
 pub(super) type Assigned<'a> = (ReplicaKey, &'a metadata::Partition);
 
 /// The topics whose configuration may have changed.
@@ -44,8 +44,8 @@ pub(super) enum Step<'a> {
     /// the directory name of an old one, or its records under another name.
     Remove(Vec<ReplicaKey>),
     Open(Vec<Assigned<'a>>),
-    /// Applies topic configurations, except for a lower `min.insync.replicas`. It precedes the
-    /// roles, because a smaller ISR in the same update may no longer suffice.
+    /// Applies topic configurations, but does not lower `min.insync.replicas` yet. It runs before
+    /// leader and ISR changes, so that a shrunken ISR is checked against a raised minimum.
     ConfigureTopics(Topics),
     /// Makes each replica a leader or follower, except those whose log did not open.
     ApplyRoles(Vec<Assigned<'a>>),
@@ -76,8 +76,8 @@ impl Changes {
                     changes.partitions.extend(partitions.map(|it| it.id.clone()));
                 }
                 Record::TopicRemoved(name) => {
-                    // Reconfigure it too, so that its throttles do not apply to a new topic of this
-                    // name.
+                    // Mark the deleted topic as reconfigured, so that its replication throttles do
+                    // not apply to a new topic of the same name.
                     changes.reconfigured_topics.insert(name.clone());
                     changes.removed_topics.push(name.clone());
                 }
@@ -158,7 +158,8 @@ pub(super) fn plan<'a>(
     steps.into_iter().flatten().collect()
 }
 
-/// Looks up partitions that are sorted by topic. A partition is not visible until its topic is.
+/// Looks up the metadata of `ids`, which are sorted by topic. Skips a partition if it or its topic
+/// is missing from `image`.
 fn visible<'a>(image: &'a ClusterImage, ids: &[TopicPartition]) -> Vec<Assigned<'a>> {
     let mut topic: Option<&Arc<Topic>> = None;
     let mut found = Vec::with_capacity(ids.len());

@@ -44,14 +44,14 @@ pub struct Repairer {
 struct Attempts {
     rounds: u32,
     due: Instant,
-    /// The failure that was last logged.
+    /// The last repair error that was logged for this replica.
     reported: String,
 }
 
 /// Why no broker could supply intact batches for a corrupt range.
 struct Failure {
     reasons: Vec<String>,
-    /// Whether every replica has responded.
+    /// Whether every replica has responded, so that a retry is unlikely to find intact batches.
     is_final: bool,
 }
 
@@ -79,7 +79,7 @@ impl Repairer {
         }
     }
 
-    /// Works on each replica that is due. Returns those that still need a repair.
+    /// Tries to repair each corrupt replica whose backoff has elapsed. Returns those still corrupt.
     async fn round(
         &self,
         mut partitions: Vec<Arc<Partition>>,
@@ -110,8 +110,8 @@ impl Repairer {
         after
     }
 
-    /// Searches the suspected segments, and tries each corrupt range once. Returns whether any was
-    /// repaired.
+    /// Scans the segments suspected of corruption, and tries once to repair each corrupt range.
+    /// Returns whether any range was repaired.
     async fn repair(
         &self,
         partition: &Arc<Partition>,
@@ -172,7 +172,8 @@ impl Repairer {
         let needed = |log: &Log, _| log.has_range(range).then(|| log.needed_offsets(range));
         let Some(needed) = partition.read_log(needed).flatten() else { return Ok(false) };
         let mut failure = Failure { reasons: Vec::new(), is_final: true };
-        // Use a replica that has only part of the range last, because that costs a segment rewrite.
+        // Keep batches that cover only part of the corrupt range as a last resort, because each
+        // partial repair costs a segment rewrite.
         let mut partial = None;
         for broker in candidates(&image, partition, self.peer.me) {
             match sources.read(&image, broker, key, needed.clone()).await {
@@ -189,8 +190,8 @@ impl Repairer {
                     if !error.is_final() || broker == self.peer.me || partial.is_some() {
                         continue;
                     }
-                    // Try the batches after the other broker's corrupt one, which this replica may
-                    // not need if compaction has removed it here.
+                    // The other broker's log is corrupt here too, so read the batches after its
+                    // corruption. They may suffice if this replica has compacted the rest away.
                     let later = sources.read_after_corruption(&image, broker, key, needed.clone());
                     let recognize =
                         |copy| partition.read_log(|log, _| log.recognize(range, &copy))?;

@@ -53,8 +53,8 @@ impl StrayCommands<'_> {
         Ok(self.0.logs().strays().discard(id)?)
     }
 
-    /// Relabels a stray with this topic, so that it becomes the log when its partition is assigned
-    /// to this broker.
+    /// Gives an unserved log (a stray) this topic name and id, so that it is served once that
+    /// topic's partition is assigned to this broker.
     pub fn adopt(
         &self,
         id: &StrayId,
@@ -70,8 +70,9 @@ impl StrayCommands<'_> {
         Ok(self.0.halts().resume(self.0.logs(), &partition)?)
     }
 
-    /// Checks that a set-aside log, or else the follower that refused to truncate, can become the
-    /// partition's log at the next unclean election.
+    /// Validates and registers a request to make `stray` (an unserved log) the partition's log at
+    /// the next unclean election. Without `stray`, it uses the local follower that refused to
+    /// truncate.
     pub fn stage_replacement(
         &self,
         key: ReplicaKey,
@@ -104,7 +105,8 @@ impl StrayCommands<'_> {
         Ok(logs.replacements().stage(Replacement { key, stray, log_epoch }))
     }
 
-    /// Checks that the replacement has succeeded. Call it after the election has been applied.
+    /// Checks that the log that an operator asked to restore is now being served. Call it after
+    /// this broker has applied the unclean election.
     pub fn check_replacement(&self, replacement: &Replacement) -> Result<(), StrayCommandError> {
         if replacement.stray.as_ref().is_some_and(|id| self.0.logs().strays().get(id).is_ok()) {
             return Err(StrayCommandError::NotRestored);

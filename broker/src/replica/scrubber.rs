@@ -101,8 +101,8 @@ impl Scrubber {
         self.metrics.scrub_passes.increment();
     }
 
-    /// Searches the segment at `offset`. Returns the offset after it, or `None` at the end of the
-    /// log.
+    /// Scans the segment at `offset` for corruption. Returns the offset after the segment, or
+    /// `None` at the end of the log.
     async fn scrub_segment(
         &self,
         partition: &Arc<Partition>,

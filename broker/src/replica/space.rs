@@ -1,5 +1,5 @@
-//! Reacts to a log directory that runs out of space: first deletes the copies of lost replicas
-//! in it, then declares it full, and resumes when it has space again.
+//! Handles a log directory that runs out of space: deletes the partly re-replicated logs in it,
+//! declares it full if that is not enough, and resumes writes when it has space again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +19,14 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The metadata used to decide whether a partly re-replicated log may be deleted to free space.
 pub(super) struct ClusterView {
     pub(super) image: Arc<ClusterImage>,
-    /// Whether a read-only state in `image` still holds in the controller, and will until this
-    /// broker reports another one.
+    /// Whether the replicas that `image` shows as read-only are sure to stay read-only at the
+    /// controller until this broker reports otherwise.
     pub(super) is_confirmed: bool,
 }
 
 impl ClusterView {
-    /// If the copy of a lost replica may be deleted, returns the offset below which it must end.
+    /// Decides whether a partly re-replicated log may be deleted to free space. Returns an offset
+    /// that its log end offset must stay below, or `None` if the log must be kept.
     ///
     /// That a replica is outside the ISR is not enough, because its leader may be about to add it.
     /// One of two facts rules that out:
@@ -107,8 +108,9 @@ impl SpaceMonitor {
         {
             return false;
         }
-        // Confirm that the image has the replicas' latest states. Only this task marks a full
-        // directory writable again, so no report that begins later can say `Online`.
+        // Catch up with the controller, so that the metadata's read-only replica states can be
+        // trusted. They cannot change to `Online` meanwhile, because only this task makes a full
+        // directory writable again.
         let is_confirmed = self.health().full().contains(&directory)
             && !self.replicas.states().is_reporting()
             && self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_ok();

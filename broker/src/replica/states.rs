@@ -26,7 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How often a state is sent again that the controller has rejected for an unexpected reason.
 const REJECTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The states of this broker's replicas, and which of them the metadata may not have.
+/// Tracks whether each local replica is online, read-only or offline, and which of them may need to
+/// be reported to the controller.
 pub(super) struct LocalStates {
     logs: Arc<LogManager>,
     hosted: Arc<Hosted>,
@@ -83,17 +84,18 @@ impl LocalStates {
     }
 }
 
-/// A replica whose state in the metadata is outdated.
+/// A replica state (online, read-only or offline) to report, because the metadata has another.
 #[derive(Debug, PartialEq, Eq)]
 struct Correction {
     key: ReplicaKey,
-    /// The epoch in which the state was observed. An election since then makes the controller
-    /// reject it: that election may have allowed a lost log to be replaced.
+    /// The leader epoch in which the replica state was observed. The controller rejects the report
+    /// after a later election, which may have allowed a lost log to be replaced.
     leader_epoch: i32,
     state: ReplicaState,
 }
 
-/// Takes replicas from `due` until `count_max` of them need a correction, and returns those.
+/// Takes replicas from `due`, and returns up to `count_max` whose local state (online, read-only or
+/// offline) differs from the metadata.
 fn reconcile(
     image: &ClusterImage,
     me: BrokerId,
@@ -166,8 +168,8 @@ impl StateReporter {
     }
 
     fn next_corrections(&mut self) -> Vec<Correction> {
-        // Take the events first, then the image, then the states: each is then at least as new as
-        // the one before.
+        // Read the change notifications first, then the metadata image, then the local replica
+        // states, so that each is at least as recent as the one before.
         let changed = std::mem::take(&mut *self.states.lock());
         let has_health_changed = self.health.borrow_and_update().has_changed();
         let image = self.membership.images.load();
@@ -217,7 +219,7 @@ impl StateReporter {
         let mut is_complete = true;
         for (Correction { key, .. }, outcome) in corrections.into_iter().zip(outcomes) {
             match outcome {
-                // The update that carries the new state causes another comparison.
+                // Nothing to do: the resulting metadata update makes this task recheck the replica.
                 Ok(_) => {}
                 Err(
                     ControlError::NotController
@@ -227,7 +229,8 @@ impl StateReporter {
                     self.due.insert(key);
                     is_complete = false;
                 }
-                // Usually the replica has been removed, and the next update shows that.
+                // Retry later. Usually the replica was removed, as the next metadata update will
+                // show.
                 Err(error) => {
                     tracing::debug!("the state of replica {key:?} was rejected: {error}");
                     self.rejected.insert(key);

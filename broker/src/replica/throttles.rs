@@ -2,7 +2,8 @@
 //! ISR.
 //!
 //! Unlike in Kafka, replicas in the ISR do not use up the rate, so producers cannot starve a
-//! reassignment. While healing is enabled, a follower throttles all replicas that are being added to it.
+//! reassignment. While self-healing is enabled, a follower throttles all replicas that are being
+//! added to it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::clock::monotonic_ms;
 /// One read may transfer as many bytes as the rate allows in this time, or one batch if that is
 /// larger.
 const BURST: Duration = Duration::from_millis(100);
-/// Bounds the time until a changed rate takes effect.
+/// The longest wait before the throttle is checked again, so that a new rate takes effect soon.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The limits on what this broker sends as a leader and receives as a follower.
@@ -40,9 +41,9 @@ pub struct ReplicationThrottle {
 
 struct Scope {
     limit: Limit,
-    /// The listed partitions of each topic; `None` stands for all.
+    /// The throttled partitions of each topic. `None` means all of the topic's partitions.
     topics: BTreeMap<Arc<str>, Option<BTreeSet<i32>>>,
-    /// Whether adding replicas are throttled without being listed.
+    /// Whether replicas that a reassignment is adding are throttled even if `topics` omits them.
     covers_adding: bool,
 }
 

@@ -12,7 +12,7 @@ use super::ReplicaError;
 /// failed.
 #[derive(Debug)]
 pub struct Completion {
-    /// The number of outcomes that are still outstanding.
+    /// The number of partitions that the request still waits for, plus one while it is appending.
     open: AtomicUsize,
     outcomes: Mutex<Vec<Option<Result<(), ReplicaError>>>>,
     done: Notify,
@@ -23,7 +23,7 @@ impl Completion {
     /// [`Completion::expect`].
     pub fn new(slots: usize) -> Arc<Self> {
         Arc::new(Self {
-            // The request holds one count itself until it has appended to all partitions.
+            // Start at 1, so that the request cannot complete before all its appends are done.
             open: AtomicUsize::new(1),
             outcomes: Mutex::new(vec![None; slots]),
             done: Notify::new(),
@@ -35,8 +35,8 @@ impl Completion {
         self.open.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Records an outcome. Call it once for each expected partition, and once with no slot after
-    /// the last call of [`Completion::expect`].
+    /// Records the result of the partition at index `slot`. Call it once for each expected
+    /// partition, and once with `None` after the last call of [`Completion::expect`].
     pub fn settle(&self, slot: Option<usize>, outcome: Result<(), ReplicaError>) {
         if let Some(slot) = slot {
             self.outcomes.lock().expect("no panic under this lock")[slot] = Some(outcome);
@@ -52,7 +52,7 @@ impl Completion {
         }
     }
 
-    /// The outcome of one slot so far; `None` while it is still waiting.
+    /// The result of the request's partition at index `slot`, or `None` while it is pending.
     pub fn outcome(&self, slot: usize) -> Option<Result<(), ReplicaError>> {
         self.outcomes.lock().expect("no panic under this lock")[slot].clone()
     }

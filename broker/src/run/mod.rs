@@ -100,7 +100,8 @@ pub async fn run(
     tokio::spawn(assembly.isr_changes.run());
     tokio::spawn(assembly.copy_sizes.run());
     tokio::spawn(crate::peer::prefetch_addresses(assembly.peer, broker.membership.images.clone()));
-    // Every return aborts these tasks before it unlocks the log directories.
+    // Keep these tasks in a `JoinSet`, so that they are aborted before the log directories are
+    // unlocked, however this function returns.
     let mut log_tasks = JoinSet::new();
     log_tasks.spawn(assembly.maintenance.run());
     log_tasks.spawn(assembly.cleaner.run());

@@ -26,8 +26,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// rate of reports, and keeps the scan from slowing down a leader failover.
 const REPORT_DELAY: Duration = Duration::from_millis(100);
 
-/// Sends this broker's copy of the cluster metadata to a controller that requests it for a
-/// recovery. Each collection of copies receives it once.
+/// Sends this broker's copy of the cluster metadata to a controller that is recovering a lost
+/// metadata store, once per recovery attempt.
 pub(super) async fn offer_metadata(
     broker: Arc<Broker>,
     checkpoint: MetadataCheckpoint,
@@ -97,7 +97,8 @@ async fn report(broker: &Arc<Broker>, checkpoint: &MetadataCheckpoint) -> Result
     client.report_logs(to_request(broker, copy).await?).await.map(drop)
 }
 
-/// Reads the state of the logs, and the metadata from before the latest recovery.
+/// Builds the report of this broker's log end offsets. Also reads from disk the cluster metadata
+/// from before the latest metadata recovery.
 async fn read(
     broker: &Arc<Broker>,
     checkpoint: &MetadataCheckpoint,

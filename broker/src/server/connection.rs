@@ -66,7 +66,7 @@ pub(super) struct Connection {
     /// When to check that a partly received request is still making progress, and how many of its
     /// bytes had arrived at the previous check.
     progress_check: Option<(Instant, usize)>,
-    /// A request that blocks the dispatch of later ones.
+    /// A request whose handling is postponed. Later requests are not dispatched until it proceeds.
     deferred: Option<PendingRequest>,
     in_flight: VecDeque<PendingRequest>,
     unsent: VecDeque<Piece>,

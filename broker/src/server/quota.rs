@@ -43,8 +43,8 @@ pub(super) struct ConnectionQuota {
 #[derive(Default)]
 struct State {
     counts: BTreeMap<Subject, usize>,
-    /// For each rate limit, when its last connection would be paid off at the allowed rate. Each
-    /// connection moves this time forward by 1 / rate.
+    /// For each connection rate limit, the time at which the connections accepted so far would be
+    /// within the rate. Each new connection advances it by 1 / rate.
     schedules: BTreeMap<Subject, Instant>,
     prune_above: usize,
 }

@@ -61,7 +61,8 @@ pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
             apply(broker.clone(), wanted.clone()).await
         };
         applied = configured.is_ok().then(|| wanted.clone());
-        // After the first success, a failure leaves the previous dynamic values in place.
+        // Use the startup fallback only until a dynamic configuration has been applied. After that,
+        // an invalid one leaves the previous values in place.
         is_starting &= configured.is_err();
         let withheld = if is_starting {
             fall_back(broker.clone(), wanted.clone()).await

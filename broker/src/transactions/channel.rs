@@ -49,8 +49,8 @@ impl<R: Batched> Channel<R> {
         Self { peer, images, queues: Mutex::default() }
     }
 
-    /// Sends an item to the leader of `partitions`. `None`: the connection failed, or a leadership
-    /// moved before the response came. The item may still take effect then.
+    /// Sends `item` in a batched request to the leader of `partitions`. Returns `None` if the
+    /// connection fails or a leader changes first, in which case the item may still take effect.
     pub(super) async fn call(
         &self,
         leader: BrokerId,

@@ -41,7 +41,8 @@ impl Batched for WriteTxnMarkersRequest {
     type Item = WritableTxnMarker;
     type Result = WritableTxnMarkerResult;
     const VERSION: i16 = 2;
-    /// The receiver's `MarkerFence` relies on there being a single connection.
+    /// Use one connection per broker. The receiver's `MarkerFence` relies on that to detect delayed
+    /// transaction markers.
     const CONNECTIONS: usize = 1;
 
     fn of(markers: Vec<WritableTxnMarker>) -> Self {
@@ -136,8 +137,9 @@ impl MarkerSender {
         (by_leader, missing)
     }
 
-    /// Drops the missing partitions if every registered broker confirms that it has none of them.
-    /// Otherwise it backs off, and they remain.
+    /// Handles partitions that need a transaction marker but are missing from the metadata. Returns
+    /// none if every broker confirms that it has kept no log for them. Otherwise it backs off and
+    /// returns them for a retry.
     async fn keep_restorable(&self, markers: &Markers, remaining: Remaining) -> Remaining {
         let Remaining { partitions, failures } = remaining;
         let brokers: Vec<BrokerId> = self.images.load().brokers.keys().copied().collect();
@@ -209,7 +211,8 @@ impl MarkerSender {
             .ok_or(ErrorCode::NetworkException)
     }
 
-    /// Sends a marker to a broker. A remote request ends early if one of `led` changes its leader.
+    /// Sends a transaction marker to `broker`. Stops waiting for a remote broker if it loses the
+    /// leadership of a partition in `led`.
     async fn request(
         &self,
         broker: BrokerId,

@@ -3,7 +3,10 @@
 //! ```text
 //!  Produce, TxnOffsetCommit --> verifier --(channel)--+
 //!                                                     v
-//!  InitProducerId, AddPartitionsToTxn, EndTxn ----> shards --> marker_sender --(channel)--> marker_fence --> logs
+//!  InitProducerId, AddPartitionsToTxn, EndTxn ----> shards --> marker_sender
+//!                                                                    | (channel)
+//!                                                                    v
+//!                                                              marker_fence --> logs
 //! ```
 //!
 //! A `channel` connects to another broker. Requests for this broker bypass the network.
@@ -48,7 +51,7 @@ pub struct Dependencies {
     pub replicas: Arc<Replicas>,
     pub groups: Arc<Groups>,
     pub producer_ids: Arc<ProducerIds>,
-    /// Receives partitions whose logs cannot be read here.
+    /// Where to report `__transaction_state` partitions whose local logs cannot be read.
     pub damaged: mpsc::Sender<Arc<Partition>>,
 }
 

@@ -1,4 +1,4 @@
-//! Requests that concern the cluster as a whole.
+//! The authorization rules for requests that concern the cluster as a whole.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Requests that read or change configuration.
+//! The authorization rules for requests that read or change configuration.
 
 use kafka::ErrorCode;
 use kafka::messages::*;

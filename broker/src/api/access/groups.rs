@@ -1,4 +1,4 @@
-//! Group membership and administration, and finding a coordinator.
+//! The authorization rules for group membership, group administration and FindCoordinator.
 
 use kafka::messages::*;
 use kafka::{ErrorCode, Str};

@@ -1,4 +1,5 @@
-//! Committed offsets, which need a permission on both the group and the topic.
+//! The authorization rules for committed offsets, which need a permission on both the group and the
+//! topic.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Requests that read or write the logs of partitions.
+//! The authorization rules for requests that read or write the logs of partitions.
 
 use kafka::messages::*;
 use security::Operation::{ClusterAction, Delete, Describe, Read, Write};

@@ -1,4 +1,4 @@
-//! Requests that describe, create and delete topics.
+//! The authorization rules for requests that describe, create and delete topics.
 
 use kafka::messages::create_topics::CreatableTopicResult;
 use kafka::messages::delete_topics::DeletableTopicResult;

@@ -1,4 +1,4 @@
-//! Producer ids and transactions.
+//! The authorization rules for producer id and transaction requests.
 
 use kafka::ErrorCode;
 use kafka::messages::add_partitions_to_txn::{

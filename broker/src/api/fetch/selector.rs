@@ -31,8 +31,8 @@ pub(super) struct Selector {
 }
 
 impl Selector {
-    /// Returns `None` if follower fetching does not apply, no broker in the rack is available, or
-    /// this broker is in the rack itself.
+    /// Creates a read replica selector for a consumer in `rack`. Returns `None` if follower
+    /// fetching does not apply, the rack has no available broker, or this broker is in the rack.
     pub(super) fn new(context: &Context, rack: &str) -> Option<Self> {
         let Context { broker, caller, .. } = context;
         if rack.is_empty() || !is_enabled(broker, context.version) {

@@ -54,7 +54,7 @@ impl Partition {
         Ok(appended)
     }
 
-    /// Appends with acks=all, but only in the leader epoch that the caller built its state on.
+    /// Appends with acks=all. Fails unless this broker still leads the partition in `leader_epoch`.
     pub fn append_in_epoch(
         self: &Arc<Self>,
         leader_epoch: i32,

@@ -47,8 +47,9 @@ impl Partition {
         self.lock_quietly().replica.set_removal_bound(offset);
     }
 
-    /// Prepares a follower for the records of a leader that has removed tombstones or markers below
-    /// `leader_purged`. Returns false if it had to empty its log, and must fetch again.
+    /// Checks whether this follower has missed tombstones or transaction markers, which the leader
+    /// has compacted away below `leader_purged`. If so, it empties the log and returns false, and
+    /// the caller must fetch again.
     pub fn follow_purge(
         &self,
         leader_epoch: i32,

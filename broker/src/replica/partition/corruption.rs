@@ -68,7 +68,7 @@ impl Partition {
             }
             ReadError::Corrupt { offset: corrupt_offset, .. } => {
                 self.suspect_locked(state, *corrupt_offset);
-                // CORRUPT_MESSAGE is final, so return it only if a retry cannot succeed.
+                // Clients do not retry CORRUPT_MESSAGE, so return it only if no repair is possible.
                 match state.replica.leader(-1) {
                     Err(rejection) => rejection.into(),
                     Ok(_) if state.corruption.is_unrepairable || !state.is_replicated => {
@@ -125,8 +125,9 @@ impl Partition {
         self.lock_quietly().corruption.has_failed
     }
 
-    /// Returns the segments to search: the suspected ones, and those that have changed since their
-    /// last search. They stay suspected until [`Self::checked`] or [`Self::clear_suspicion`].
+    /// Returns the base offsets of the segments to scan for corruption, including corrupt ones that
+    /// changed since their last scan. Each is listed until [`Self::checked`] or
+    /// [`Self::clear_suspicion`].
     pub fn suspects(&self) -> Vec<i64> {
         let State { log: Some(log), corruption, .. } = &mut *self.lock_quietly() else {
             return Vec::new();
@@ -183,8 +184,8 @@ impl Partition {
         corruption.suspects.insert(range.segment);
     }
 
-    /// Records that no replica has supplied a range. `is_final` says that all of them responded.
-    /// Returns whether this leader now resigns, so that another replica serves the records.
+    /// Records that no replica supplied intact batches for a corrupt range. `is_final` means that
+    /// all of them responded. Returns whether this leader now resigns in favor of another replica.
     pub fn repair_failed(&self, range: &CorruptRange, is_final: bool) -> bool {
         let State { replica, corruption, .. } = &mut *self.lock();
         corruption.has_failed = true;
@@ -192,8 +193,8 @@ impl Partition {
             corruption.is_unrepairable = is_final;
             return false;
         };
-        // Resigning helps if another replica may have the records, or if they were never committed,
-        // so that the next leader does not need them.
+        // Resign as leader only if another replica may have the corrupt records intact, or if they
+        // were never committed, so that the next leader does not need them.
         let may_help =
             leader.has_successor() && (!is_final || range.offsets.end > replica.high_watermark());
         corruption.is_unrepairable = !may_help;
@@ -204,7 +205,7 @@ impl Partition {
         resigns
     }
 
-    /// Ends a repair if the log is intact again. Blocks.
+    /// Clears the replica's corruption state once nothing is left to repair. Blocks.
     pub fn finish_repair(&self) {
         let State { log: Some(log), replica, corruption, .. } = &mut *self.lock() else { return };
         if corruption.needs_repair() {

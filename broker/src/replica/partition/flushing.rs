@@ -39,8 +39,8 @@ impl Partition {
         }
     }
 
-    /// Blocks for one sync, and requests the next if appends have made it necessary. After an
-    /// error, the next append or the periodic maintenance retries.
+    /// Runs a queued fsync of the log, and queues another if appends during it need one. Blocks.
+    /// After an error, the next append or the periodic maintenance retries.
     pub(crate) async fn flush_requested(self: &Arc<Self>) {
         let flushed = self.flush(|log| match log.needs_flush() {
             true => log.plan_flush(log.log_end_offset()),
@@ -63,7 +63,7 @@ impl Partition {
         .await
     }
 
-    /// Syncs what `plan` selects. Returns false after an error, which it reports. Blocks, so it must
+    /// Syncs what `plan` selects. On an error, reports it and returns false. Blocks, so it must
     /// run in a job ([`blocking::run_job`]).
     pub(crate) async fn flush(
         &self,

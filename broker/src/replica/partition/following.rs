@@ -25,8 +25,8 @@ pub struct FetchPosition {
     pub log_start_offset: i64,
     /// How far the log is durably compacted. `None` unless the topic is compacted.
     pub compacted_offset: Option<i64>,
-    /// Whether the log needs a sync first. If so, the position must not be reported before
-    /// [`Partition::wait_until_flushed`] has returned.
+    /// Whether the log needs an fsync before this fetch offset may be sent to the leader. If so,
+    /// wait for [`Partition::wait_until_flushed`].
     pub awaits_flush: bool,
 }
 
@@ -139,8 +139,9 @@ impl Partition {
         };
         mutants::reach(RecoveryPath::Divergence);
         self.truncate(&mut state, to, reason)?;
-        // Drop the records that the leader cannot verify now, not after the next fetch: its
-        // response may never arrive, and this replica may still be in the ISR and be elected.
+        // The leader cannot detect divergence below its log start offset, so drop uncommitted
+        // records there now. The next Fetch response may never arrive, and this replica may still
+        // be in the ISR and be elected.
         if to == leader_log_start_offset {
             self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         }
@@ -255,8 +256,8 @@ impl Partition {
         self.lock_quietly().missed_unclean_election()
     }
 
-    /// If the replica is halted, records on disk that its log may be the last copy of committed
-    /// records.
+    /// If this follower has refused to truncate, records on disk that its log may be the last copy
+    /// of committed records.
     pub fn hold_halted(&self) -> Result<(), StorageError> {
         match &mut *self.lock_quietly() {
             State { log: Some(log), halt: Some(halt), .. } => log.set_hold(Some(halt.offset)),

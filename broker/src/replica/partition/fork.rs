@@ -25,8 +25,9 @@ impl Partition {
         Some((log.end_offset - 1, epoch))
     }
 
-    /// Compares the last batch with the first one in `fetched`. If they conflict, the whole epoch
-    /// has diverged: the follower halts, or truncates it and returns true.
+    /// Compares this follower's last batch with the leader's version of it, the first in `fetched`.
+    /// If they conflict, it truncates that whole leader epoch and returns true, or stops
+    /// replicating if those records may be committed.
     pub fn truncate_fork(&self, leader_epoch: i32, fetched: &[u8]) -> Result<bool, ReplicaError> {
         let Some((own, leaders)) = self.last_batch().zip(first_header(fetched)) else {
             return Ok(false);

@@ -52,10 +52,11 @@ pub struct Fetched {
     pub data: Option<Read>,
     /// For a `read_committed` consumer: finds the aborted transactions in `data`.
     pub aborts: AbortLookup,
-    /// For a follower of a compacted topic: how far all other replicas have compacted.
+    /// The offset up to which all other replicas have compacted. Sent to a follower of a compacted
+    /// topic, which may remove tombstones only below it.
     pub removal_bound: Option<i64>,
-    /// For a follower: the tombstones and markers that the log lacks are below this offset.
-    /// `None` if the log was never compacted.
+    /// The offset below which compaction has removed tombstones and transaction markers. Sent only
+    /// to followers. `None` if the log was never compacted.
     pub purged_offset: Option<i64>,
     /// Whether the reader may see records at or after the fetch offset, even if they did not fit
     /// into `data`.

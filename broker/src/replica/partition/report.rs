@@ -12,7 +12,8 @@ impl Partition {
         state.replica.leader_epoch() >= 0 && !state.awaits_log_ends
     }
 
-    /// The state of the log for a log report, or `None` once the log is gone.
+    /// The log's offsets and epochs, from which the controller elects a leader after a metadata
+    /// recovery. `None` once the log is closed or deleted.
     pub fn log_state(&self) -> Option<LogState> {
         let state = self.lock_quietly();
         let log = state.log.as_ref()?;

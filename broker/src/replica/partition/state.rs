@@ -29,8 +29,8 @@ pub(super) struct State {
     /// Whether the partition awaits its election after a metadata recovery. The topic configuration
     /// may be outdated until then, so retention and compaction are suspended.
     pub(super) awaits_log_ends: bool,
-    /// The offset below which leaders had already removed tombstones when this process replicated
-    /// the log from empty. With several leaders, it is the lowest such offset.
+    /// The offset below which the leader had already removed tombstones when this follower began to
+    /// replicate into an empty log. After leader changes, it is the lowest such offset.
     pub(super) copied_past_purge: i64,
     pub(super) corruption: Corruption,
     /// Whether this replica is queued in the flusher or being synced.
@@ -38,7 +38,7 @@ pub(super) struct State {
     pub(super) trace: Option<Box<Trace>>,
 }
 
-/// Delivers an effect of the state machine to a delayed request.
+/// Completes a delayed produce or wakes a delayed fetch, as the replica state machine requests.
 pub(super) fn perform(effect: Effect<'_, Producer, Arc<Signal>>) {
     match effect {
         Effect::Settled((completion, slot), outcome) => {

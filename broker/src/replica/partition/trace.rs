@@ -10,7 +10,8 @@ use super::Partition;
 /// dropped once both have happened.
 pub(super) struct Trace {
     partition: PartitionId,
-    /// The high watermark that commits the first record left pending at the leader or ISR change.
+    /// The high watermark needed to commit the first record that was still uncommitted when the
+    /// leader or ISR changed.
     waiting_offset: Option<i64>,
     /// The end offset of the first batch appended after the leader or ISR change.
     appended_offset: Option<i64>,

@@ -1,4 +1,4 @@
-//! Reads the copy of a corrupt range: from another broker, or from this one's disks.
+//! Reads intact batches to replace a corrupt range, from another broker or from this one's disks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,15 +38,16 @@ pub(super) enum SourceError {
 }
 
 impl SourceError {
-    /// Whether the broker has looked, and lacks an intact copy.
+    /// Whether the source broker confirmed that it lacks the batches or that they are corrupt
+    /// there.
     pub(super) fn is_final(&self) -> bool {
         matches!(self, Self::Rejected(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange))
     }
 }
 
-/// Reads batches for a repair, from the one at `offset` on. If the replica's log lacks them, a stray
-/// of the partition may have them, such as a log that was set aside for another corrupt batch,
-/// and so may the end that was truncated after an unreadable file. Blocks.
+/// Reads intact batches from `offset` on, to repair a corrupt replica. Tries the local log, then
+/// the partition's unserved logs (strays), such as one set aside for corruption elsewhere, and then
+/// log tails saved when an unreadable file forced a truncation. Blocks.
 pub fn read_copy(
     replicas: &Replicas,
     key: ReplicaKey,
@@ -90,7 +91,8 @@ fn read_log(
     }
 }
 
-/// The connections of one round of repairs. A broker that fails once is not tried again in it.
+/// Connections to the brokers that supply intact batches during one round of log repairs. A broker
+/// that fails is skipped for the rest of the round.
 pub(super) struct Sources<'a> {
     pub(super) peer: &'a PeerOptions,
     pub(super) replicas: &'a Replicas,
@@ -98,8 +100,8 @@ pub(super) struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    /// Reads batches from `broker` until they reach the end of `offsets`, the limit of one repair,
-    /// or a batch that it lacks too. Also returns whether they reach that end.
+    /// Reads the batches in `offsets` from `broker`, stopping early at [`REPAIR_BYTES_MAX`] or at a
+    /// batch that is missing or corrupt there. Also returns whether it read the whole range.
     pub(super) async fn read(
         &mut self,
         image: &ClusterImage,
@@ -131,7 +133,8 @@ impl Sources<'_> {
         Ok((RangeCopy { batches, compaction }, offset >= offsets.end))
     }
 
-    /// Reads batches that follow those at the start of `offsets`, which are corrupt on `broker`.
+    /// Finds and reads the first intact batches in `offsets` on `broker`, whose log is corrupt at
+    /// the start of that range.
     pub(super) async fn read_after_corruption(
         &mut self,
         image: &ClusterImage,
