@@ -29,7 +29,7 @@ impl<K: Hash + Eq> Counter<K> {
             let mut counts: Vec<u64> = self.counts.values().copied().collect();
             let (_, median, _) = counts.select_nth_unstable(self.keys_max / 2);
             let lowest = *median;
-            self.floor = self.floor.max(lowest);
+            self.floor += lowest;
             self.counts.retain(|_, count| *count > lowest);
         }
     }
@@ -48,7 +48,7 @@ impl<K: Hash + Eq> Counter<K> {
         self.counts.iter().map(|(key, count)| (key, *count))
     }
 
-    /// The highest count that a key had when it was evicted: the most that one eviction has lost.
+    /// By how much evictions may have lowered the count of any key.
     pub(crate) fn floor(&self) -> u64 {
         self.floor
     }
@@ -57,6 +57,13 @@ impl<K: Hash + Eq> Counter<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_undercount_is_bounded_for_a_key_that_is_evicted_repeatedly() {
+        let mut counter = Counter::new(2);
+        (0..30).for_each(|round| counter.add(round % 3, 1));
+        assert!(counter.get(&0) + counter.floor() >= 10);
+    }
 
     #[test]
     fn the_frequent_survive_and_memory_stays_bounded() {

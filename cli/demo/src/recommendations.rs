@@ -76,7 +76,7 @@ pub struct RecommendationsReport {
     pub top: Vec<Pair>,
     /// For the products bought most often: what to offer with them.
     pub bought_together: Vec<ProductOffers>,
-    /// The highest purchase count that a rare product pair lost by being evicted to bound memory.
+    /// By how much a product pair's count may be too low, because rare pairs are evicted.
     pub count_error_max: u64,
 }
 
