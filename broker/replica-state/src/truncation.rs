@@ -35,9 +35,9 @@ impl FollowerLog {
 pub struct Halt {
     pub leader_epoch: i32,
     pub offset: i64,
-    /// Whether compaction may explain the divergence ([`FollowerLog::may_differ_by_compaction`]).
-    /// The follower then saves a copy of the records, truncates, and resumes without an operator.
-    pub by_compaction: bool,
+    /// Whether the follower keeps the records as a stray, truncates, and resumes without an
+    /// operator. It does if nothing shows that the leader lacks a committed record.
+    pub resumes: bool,
 }
 
 /// Checks whether acting on a Fetch response could delete committed records. `diverged`,
@@ -45,6 +45,8 @@ pub struct Halt {
 #[derive(Debug, Default)]
 pub struct TruncationGuard {
     unclean_epoch: Option<i32>,
+    /// Whether this replica has been outside the ISR since the last eligible replica crashed.
+    pub is_unreconciled: bool,
 }
 
 impl TruncationGuard {
@@ -64,6 +66,12 @@ impl TruncationGuard {
             || log.hold.is_some_and(|hold| offset <= hold)
             || self.missed_unclean_election(log);
         halt_at(log, offset).filter(|_| may_be_committed)
+    }
+
+    /// Whether a diverging tail from `offset` on must become a stray although it is above the high
+    /// watermark. The leader may have committed these records, and then lost them in its crash.
+    pub fn keeps_tail(&self, log: &FollowerLog, offset: i64) -> bool {
+        self.is_unreconciled && halt_at(log, offset).is_some()
     }
 
     /// The offset at which the follower must halt, if any, when its fetch offset is out of range

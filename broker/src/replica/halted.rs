@@ -133,8 +133,8 @@ fn check_halted(replicas: &Replicas, image: &ClusterImage) -> bool {
         let is_configured =
             configured.map_or(by_default, |it| it.trim().eq_ignore_ascii_case("true"));
         replicas.propagate_unclean_election(&partition);
-        let by_compaction = partition.halt().is_some_and(|it| it.by_compaction);
-        let outcome = match is_configured || by_compaction || partition.missed_unclean_election() {
+        let resumes = partition.halt().is_some_and(|it| it.resumes);
+        let outcome = match is_configured || resumes || partition.missed_unclean_election() {
             true => halts.resume(replicas.logs(), &partition),
             false => halts.report(&partition),
         };

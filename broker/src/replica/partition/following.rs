@@ -46,7 +46,7 @@ impl State {
         leader_epoch: i32,
         offset: Option<i64>,
     ) -> Result<(), ReplicaError> {
-        self.halt = offset.map(|offset| Halt { leader_epoch, offset, by_compaction: false });
+        self.halt = offset.map(|offset| Halt { leader_epoch, offset, resumes: false });
         self.halt.map_or(Ok(()), |_| Err(ReplicaError::Halted))
     }
 }
@@ -129,8 +129,12 @@ impl Partition {
         let local = state.log.as_ref().ok_or_else(gone)?.end_offset_for_epoch(common_epoch);
         let to = replica_state::common_end(common_epoch, end_offset, local, log.start_offset);
         if let Some(offset) = state.guard.diverged(&log, to) {
-            let by_compaction = log.may_differ_by_compaction(end_offset);
-            state.halt = Some(Halt { leader_epoch, offset, by_compaction });
+            let resumes = log.may_differ_by_compaction(end_offset);
+            state.halt = Some(Halt { leader_epoch, offset, resumes });
+            return Err(ReplicaError::Halted);
+        }
+        if state.guard.keeps_tail(&log, to) {
+            state.halt = Some(Halt { leader_epoch, offset: to, resumes: true });
             return Err(ReplicaError::Halted);
         }
         let reason = match mutants::active(Mutant::TruncateCommitted) {

@@ -206,6 +206,7 @@ impl Partition {
         if state.corruption.needs_repair() {
             self.disks.corruption_found().notify_one();
         }
+        state.guard.is_unreconciled = partition.states.unreconciled.contains(&me);
         state.awaits_log_ends = partition.awaits_log_ends();
         state.is_replicated = partition.replicas.len() > 1;
         let leader_may_lack_records = state.missed_unclean_election();
