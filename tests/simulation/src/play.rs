@@ -103,6 +103,8 @@ impl Play {
         }
         self.faults = Faults::new(&self.history, began.get().unwrap_or_default(), foreign);
         self.go_through(&finished);
+        // The clients' last step may have been a reassignment that removed the only intact copy.
+        self.faults.review_losses(&self.cluster, &mut self.evidence.borrow_mut());
         if self.is_broken() {
             return;
         }

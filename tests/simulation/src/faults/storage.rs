@@ -141,7 +141,7 @@ impl Faults {
 
     /// Suspends the durability checks of partitions that have lost more than the failure model
     /// allows, and alerts the simulated operator.
-    pub(super) fn review_losses(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
+    pub fn review_losses(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
         let Storage { history, losses, corruption, has_destroyed, unproven_elections, .. } =
             &mut self.storage;
         let mut exposed = cluster.metadata.take_unclean_elections();
