@@ -3,9 +3,10 @@
 //! Two small models are explored exhaustively, breadth first:
 //!
 //! - `switch`: three controllers, an ensemble, raft groups and brokers. Checks that only the active
-//! controller commits, that no change is lost, and that the system can always converge to one
-//! active controller. - `leases`: two brokers and a clock. Checks that no broker relies on its
-//! lease after losing leadership, and that the switch does not affect healthy brokers.
+//!   controller commits, that no change is lost, and that the system can always converge to one
+//!   active controller.
+//! - `leases`: two brokers and a clock. Checks that no broker relies on its lease after losing
+//!   leadership, and that the switch does not affect healthy brokers.
 //!
 //! Each store is a single object: raft and ZooKeeper are assumed to be linearizable, with one
 //! leader per term. Every action of a switch is a separate step. Between any two steps, a process
