@@ -24,7 +24,7 @@ impl FollowerLog {
     /// Whether compaction may explain a reported divergence. If compaction removed all records of
     /// an epoch before the leader replicated them, the leader does not know that epoch, although it
     /// lacks no data. `leader_end_offset` is where the last common epoch ends in the leader's log.
-    pub fn may_differ_by_compaction(&self, leader_end_offset: i64) -> bool {
+    fn may_differ_by_compaction(&self, leader_end_offset: i64) -> bool {
         self.is_compacted && self.hold.is_none() && leader_end_offset >= self.high_watermark
     }
 }
@@ -68,10 +68,23 @@ impl TruncationGuard {
         halt_at(log, offset).filter(|_| may_be_committed)
     }
 
-    /// Whether a diverging tail from `offset` on must become a stray although it is above the high
-    /// watermark. The leader may have committed these records, and then lost them in its crash.
-    pub fn keeps_tail(&self, log: &FollowerLog, offset: i64) -> bool {
-        self.is_unreconciled && halt_at(log, offset).is_some()
+    /// Decides whether the follower halts when a Fetch response has a diverging epoch. The logs
+    /// diverge at `offset`, and the last common epoch ends at `leader_end_offset` on the leader.
+    pub fn diverging_epoch(
+        &self,
+        log: &FollowerLog,
+        leader_epoch: i32,
+        offset: i64,
+        leader_end_offset: i64,
+    ) -> Option<Halt> {
+        let resumes = match self.diverged(log, offset) {
+            Some(_) => log.may_differ_by_compaction(leader_end_offset),
+            // The records are above this follower's high watermark, but the leader may have
+            // committed them and then lost them in its crash.
+            None if self.is_unreconciled => true,
+            None => return None,
+        };
+        halt_at(log, offset).map(|offset| Halt { leader_epoch, offset, resumes })
     }
 
     /// The offset at which the follower must halt, if any, when its fetch offset is out of range
@@ -120,6 +133,17 @@ mod tests {
         let compacted = FollowerLog { is_compacted: true, ..LOG };
         assert!(compacted.may_differ_by_compaction(120) && !compacted.may_differ_by_compaction(10));
         assert_eq!(guard.diverged(&compacted, 10), Some(10));
+    }
+
+    #[test]
+    fn an_unreconciled_follower_keeps_records_above_its_high_watermark() {
+        let halt = |offset, resumes| Some(Halt { leader_epoch: 4, offset, resumes });
+        let mut guard = TruncationGuard::default();
+        assert_eq!(guard.diverging_epoch(&LOG, 4, 105, 105), None);
+        guard.is_unreconciled = true;
+        assert_eq!(guard.diverging_epoch(&LOG, 4, 105, 105), halt(105, true));
+        assert_eq!(guard.diverging_epoch(&LOG, 4, 99, 99), halt(99, false));
+        assert_eq!(guard.diverging_epoch(&LOG, 4, 110, 110), None);
     }
 
     #[test]

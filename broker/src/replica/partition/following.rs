@@ -128,13 +128,8 @@ impl Partition {
         let log = state.following(leader_epoch)?;
         let local = state.log.as_ref().ok_or_else(gone)?.end_offset_for_epoch(common_epoch);
         let to = replica_state::common_end(common_epoch, end_offset, local, log.start_offset);
-        if let Some(offset) = state.guard.diverged(&log, to) {
-            let resumes = log.may_differ_by_compaction(end_offset);
-            state.halt = Some(Halt { leader_epoch, offset, resumes });
-            return Err(ReplicaError::Halted);
-        }
-        if state.guard.keeps_tail(&log, to) {
-            state.halt = Some(Halt { leader_epoch, offset: to, resumes: true });
+        if let Some(halt) = state.guard.diverging_epoch(&log, leader_epoch, to, end_offset) {
+            state.halt = Some(halt);
             return Err(ReplicaError::Halted);
         }
         let reason = match mutants::active(Mutant::TruncateCommitted) {
