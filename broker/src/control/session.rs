@@ -95,8 +95,8 @@ pub struct Session {
     pub lease: Arc<Lease>,
     pub znodes: Arc<Znodes>,
     pub intent: watch::Receiver<Intent>,
-    /// Shares the connection to the active controller with [`super::Controller`], which submits
-    /// commands on it.
+    /// Publishes the gRPC client of the active controller. [`super::Controller`] uses it to forward
+    /// this broker's metadata changes.
     pub active: watch::Sender<Option<ControllerClient>>,
     /// The epoch of this registration; -1 before the first.
     pub broker_epoch: watch::Sender<i64>,

@@ -526,9 +526,9 @@ impl Fetcher {
                         self.stale.insert(key);
                     }
                     PartitionOutcome::Delayed { backoff } => {
-                        // Ignore the responses to requests in flight. They are for the old fetch
-                        // offset, and the log may be truncated before this partition is fetched
-                        // again.
+                        // Ignore this partition in the responses to in-flight Fetch requests. They
+                        // are for the old fetch offset, and the follower may truncate its log
+                        // before it fetches the partition again.
                         following.since_request = self.requests_sent + 1;
                         let due = Instant::now() + following.retry.max(backoff);
                         following.retry = (following.retry * 2).min(RETRY_MAX);

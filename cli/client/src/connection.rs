@@ -189,7 +189,8 @@ impl Connection {
         self.send(request).await
     }
 
-    /// Performs SASL authentication. Boxed, so that it is not compiled once per request type.
+    /// Performs SASL authentication. Returns a boxed future, so that the generic callers do not
+    /// compile a copy of the SASL exchange for each Kafka request type.
     fn authenticate(&mut self) -> futures::future::BoxFuture<'_, Result<()>> {
         Box::pin(async {
             match self.login.clone() {

@@ -216,7 +216,7 @@ pub(crate) async fn read(observer: &Observer, wanted: &Wanted, told: &Sender<Rea
         _ => reader.browse(told).await,
     };
     if let Err(error) = end {
-        // Ignore a failed send, because the browser may have disconnected.
+        // Ignore a closed response channel, because the browser may have disconnected.
         let _ = told.send(ReadMessage::Failed(format!("{error:#}"))).await;
     }
 }

@@ -201,8 +201,8 @@ impl Service for RaftService {
                     .map(|request| (request, frames))
             }
         });
-        // Read the first request to detect a heartbeat, which has no entries and arrives on its own
-        // stream.
+        // Read the first AppendEntries request to detect a raft heartbeat, which has no log entries
+        // and arrives on its own gRPC stream.
         let mut requests = Box::pin(requests.fuse());
         let (heartbeat, first) = match requests.next().await {
             Some(first) if first.entries.is_empty() => (Some(first), None),

@@ -10,7 +10,7 @@ use super::measures::ms;
 use crate::experiment::Topology;
 use crate::system::System;
 
-/// The write, admin request and network latencies of one repetition of an experiment.
+/// The produce, admin request and network round-trip latencies in one run of a lab experiment.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latencies {
     /// The time from a record's scheduled send until its acknowledgement.

@@ -134,9 +134,9 @@ impl StoreGuard {
         if let Some(conflict) = reports.get(&sent.node_id).and_then(conflict) {
             self.disputed.notify_one();
             reply.active_id = -1;
-            // Tell the sender of the conflict only if its metadata comes from an unrelated store.
-            // Other conflicts may just mean that this controller is no longer the leader, which
-            // `Driver` checks.
+            // Put the conflict in the DescribeQuorum response only if the requesting server's
+            // metadata comes from an unrelated metadata store. Other conflicts may just mean that
+            // this controller is no longer the leader, which `Driver` checks.
             if conflict.kind.is_unrelated() {
                 let message = conflict.to_string();
                 reply.store_conflict = Some(StoreConflict { message, halted: false });
