@@ -106,8 +106,7 @@ pub(crate) async fn kafka_session(client: &Client) -> Result<Option<String>, Err
 pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
     let mut found = BTreeMap::new();
     let janus = read(client, JANUS).await?;
-    let format = janus.as_ref().and_then(|data| coordination::check_format(JANUS, data).ok());
-    let supports_access = format >= Some(json::format_at(SECURITY));
+    let supports_access = has_security_format(janus.as_deref());
     for (kind, root, depth) in ENTRIES.into_iter().filter(|it| !supports_access || it.0 != ACLS) {
         let paths = descendants(client, root).await?.into_iter();
         if let Some(path) = paths.filter(|path| path.matches('/').count() == depth).min() {
@@ -138,7 +137,18 @@ pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Erro
             found.entry(kind).or_insert_with(|| path.clone());
         }
     }
+    // The active controller may have raised the format version and written ACLs, credentials or
+    // quotas during the scan. It never writes them first, so the version after the scan decides.
+    if has_security_format(read(client, JANUS).await?.as_deref()) {
+        found.retain(|kind, _| !ACCESS.contains(kind));
+    }
     Ok(found)
+}
+
+/// Whether the data of `/janus` names a format version with ACLs, credentials and quotas.
+fn has_security_format(janus: Option<&[u8]>) -> bool {
+    let format = janus.and_then(|data| coordination::check_format(JANUS, data).ok());
+    format >= Some(json::format_at(SECURITY))
 }
 
 /// Whether a marker znode describes any work. `zookeeper-security-migration` creates `/migration`

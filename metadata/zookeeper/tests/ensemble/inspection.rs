@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use metadata::{CommitError, ControllerEpoch, FeatureLevels, MetadataStore, Record, Uuid};
+use metadata::{
+    CommitError, ControllerEpoch, FeatureLevels, MetadataStore, Record, UserCredential, Uuid,
+};
 use metadata_zookeeper::{OpenError, ZooKeeperConfig, check, contents};
+use security::{ScramCredential, ScramMechanism};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
 use crate::controllers::{Controller, config, connect, eventually, record};
@@ -121,6 +124,35 @@ async fn ignored_acls_take_effect_with_level_3() {
     ));
     assert!(!controller.load().await.acls.is_empty());
     assert_eq!(controller.store.conflict(), None);
+}
+
+/// In a switch to ZooKeeper, the leader copies the metadata while other controllers still connect.
+#[tokio::test(flavor = "multi_thread")]
+async fn security_metadata_written_while_a_controller_connects_is_accepted() {
+    let server = Server::shared();
+    let leader = Controller::start(config(&connect(server), 1)).await;
+    let epoch = leader.leads(ANY).await;
+    let proxy = Proxy::to(server.port).await;
+    let proxied = leader.config.connect.replace(&server.port.to_string(), &proxy.port.to_string());
+    let scan_started = proxy.pause_before_request("/kafka-acl");
+    let standby = tokio::spawn(Controller::try_start(config(&proxied, 2)));
+    eventually(scan_started).await;
+
+    let mechanism = ScramMechanism::Sha256;
+    let credential = ScramCredential::from_salted_password(mechanism, &[1; 32], vec![2; 16], 4096);
+    let admin =
+        UserCredential { user: "admin".into(), mechanism, credential: Some(credential.into()) };
+    let records = [Record::FeatureLevels(FeatureLevels::at(3)), Record::UserCredential(admin)];
+    leader.store.commit(epoch, &records).await.unwrap();
+    let client = leader.other_client().await;
+    client.mkdir("/kafka-acl/Topic", &PERSISTENT).await.unwrap();
+    client.create("/kafka-acl/Topic/orders", DENIAL.as_bytes(), &PERSISTENT).await.unwrap();
+    let quota = written_by_kafka("/config/users/alice");
+    client.create("/config/users/alice", quota.as_bytes(), &PERSISTENT).await.unwrap();
+    proxy.resume();
+
+    let standby = standby.await.unwrap().unwrap();
+    assert_eq!(standby.sees(|now| now.leader.is_some()).await.leader, Some(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -132,6 +132,8 @@ struct State {
     target: u16,
     requests_paused: bool,
     responses_paused: bool,
+    /// Requests are paused when one arrives that contains this text.
+    pause_before: Option<&'static str>,
     /// Bandwidth limit for responses, or 0 for no limit.
     response_bytes_per_ms: u64,
     /// A counter that the test increments to make the proxy close all existing connections.
@@ -171,13 +173,20 @@ impl Proxy {
         self.state.send_modify(|state| state.responses_paused = true);
     }
 
+    /// Holds back the next request that contains `text`, and all later ones. The returned future
+    /// resolves when that request has reached the proxy.
+    pub(crate) fn pause_before_request(&self, text: &'static str) -> impl Future<Output = ()> {
+        self.state.send_modify(|state| state.pause_before = Some(text));
+        let mut state = self.state.subscribe();
+        async move {
+            state.wait_for(|state| state.requests_paused).await.unwrap();
+        }
+    }
+
     /// Waits until a request that contains `text` is forwarded while responses are paused.
     pub(crate) async fn wait_for_request(&self, text: &str) {
-        let text = text.as_bytes();
         let mut state = self.state.subscribe();
-        let passed =
-            |state: &State| state.forwarded_while_paused.windows(text.len()).any(|it| it == text);
-        state.wait_for(passed).await.unwrap();
+        state.wait_for(|state| contains(&state.forwarded_while_paused, text)).await.unwrap();
     }
 
     /// Limits the bandwidth of the server's responses.
@@ -217,6 +226,10 @@ impl Proxy {
     }
 }
 
+fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes.windows(text.len()).any(|window| window == text.as_bytes())
+}
+
 async fn connect_through(near: TcpStream, target: u16, states: watch::Sender<State>) {
     let mut state = states.subscribe();
     let opened = state.borrow().generation;
@@ -224,6 +237,13 @@ async fn connect_through(near: TcpStream, target: u16, states: watch::Sender<Sta
     near.set_nodelay(true).unwrap();
     far.set_nodelay(true).unwrap();
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+    let on_received = |request: &[u8]| {
+        states.send_if_modified(|state| {
+            let matched = state.pause_before.take_if(|text| contains(request, text)).is_some();
+            state.requests_paused |= matched;
+            matched
+        });
+    };
     let on_forwarded = |sent: &[u8]| {
         states.send_if_modified(|state| {
             if state.responses_paused {
@@ -232,13 +252,20 @@ async fn connect_through(near: TcpStream, target: u16, states: watch::Sender<Sta
             state.responses_paused
         });
     };
-    let requests =
-        forward(near_in, far_out, state.clone(), |state| (state.requests_paused, 0), on_forwarded);
+    let requests = forward(
+        near_in,
+        far_out,
+        state.clone(),
+        |state| (state.requests_paused, 0),
+        on_received,
+        on_forwarded,
+    );
     let responses = forward(
         far_in,
         near_out,
         state.clone(),
         |state| (state.responses_paused, state.response_bytes_per_ms),
+        |_| {},
         |_| {},
     );
     tokio::select! {
@@ -255,11 +282,14 @@ async fn forward(
     mut state: watch::Receiver<State>,
     // Returns whether this direction is paused, and its limit in bytes per millisecond (0: none).
     condition: fn(&State) -> (bool, u64),
+    // Called with the bytes that were read, before they are held back or forwarded.
+    on_received: impl Fn(&[u8]),
     // Called with the bytes that were forwarded.
     on_forwarded: impl Fn(&[u8]),
 ) {
     let mut buffer = vec![0; 64 * 1024];
     while let Ok(len @ 1..) = from.read(&mut buffer).await {
+        on_received(&buffer[..len]);
         let (_, bytes_per_ms) = condition(&state.borrow());
         if let Some(ms) = (len as u64).checked_div(bytes_per_ms) {
             tokio::time::sleep(Duration::from_millis(ms)).await;
