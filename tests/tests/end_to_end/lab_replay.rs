@@ -31,9 +31,10 @@ pub(crate) fn check_replay(page: &Path) {
         assert!(text(panel).contains("the lab killed broker"), "{}", text(panel));
         let before = leaders();
         seek("it.max");
+        let after = leaders();
         assert!(
-            before[0].is_string() && leaders()[0].is_string() && before != leaders(),
-            "{before}"
+            before[0].is_string() && after[0].is_string() && before != after,
+            "{panel}: the leaders are {before} at the fault and {after} at the end"
         );
     }
     seek("0");
