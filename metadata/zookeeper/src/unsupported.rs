@@ -137,15 +137,16 @@ pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Erro
             found.entry(kind).or_insert_with(|| path.clone());
         }
     }
-    // The active controller may have raised the format version and written ACLs, credentials or
-    // quotas during the scan. It never writes them first, so the version after the scan decides.
+    // Read the metadata format version again, because another controller may have upgraded it and
+    // then written ACLs, SCRAM credentials or client quotas while we scanned the znodes.
     if has_security_format(read(client, JANUS).await?.as_deref()) {
         found.retain(|kind, _| !ACCESS.contains(kind));
     }
     Ok(found)
 }
 
-/// Whether the data of `/janus` names a format version with ACLs, credentials and quotas.
+/// Whether the metadata format version in the `/janus` znode supports ACLs, SCRAM credentials and
+/// client quotas.
 fn has_security_format(janus: Option<&[u8]>) -> bool {
     let format = janus.and_then(|data| coordination::check_format(JANUS, data).ok());
     format >= Some(json::format_at(SECURITY))
