@@ -12,16 +12,14 @@ use group_state::{
     partition_for,
 };
 use kafka::ErrorCode;
-use metadata::ClusterImage;
 use metadata::features::GROUP_VERSION;
+use metadata::{ClusterImage, OFFSETS_TOPIC};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::Images;
 use crate::coordinator::Runtime;
 use crate::replica::{LeadershipChange, Partition};
 use crate::self_fencing::SelfFencing;
-
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The groups whose partitions of `__consumer_offsets` this broker leads.
 pub struct Groups {

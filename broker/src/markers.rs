@@ -10,12 +10,12 @@ use kafka::messages::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use metadata::ClusterImage;
+use metadata::{ClusterImage, OFFSETS_TOPIC};
 use records::Marker;
 use tokio::time::timeout;
 
 use crate::clock::now_ms;
-use crate::groups::{Groups, OFFSETS_TOPIC};
+use crate::groups::Groups;
 use crate::replica::{Completion, Partition, ReplicaError, Replicas};
 
 /// How long to wait for markers to replicate, since the request has no timeout field. The

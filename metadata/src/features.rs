@@ -73,7 +73,7 @@ pub const FIXED: [Fixed; 5] = [
 
 /// Kafka's internal topics that an old Janus broker (from before feature levels) mistakes for
 /// ordinary topics when it auto-creates them.
-pub const RESERVED_TOPICS: [&str; 2] = ["__transaction_state", "__share_group_state"];
+pub const RESERVED_TOPICS: [&str; 2] = [crate::TRANSACTION_STATE_TOPIC, "__share_group_state"];
 
 /// A feature level, and the `janus.version` that it requires.
 #[derive(Clone, Copy, Debug)]

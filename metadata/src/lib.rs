@@ -49,3 +49,8 @@ pub use partition_states::{PartitionStates, RemovedReplica, ReplicaState, Replic
 pub use record::*;
 pub use store::{Leadership, MetadataStore};
 pub use switch::{Mode, ModeRecord, Store};
+
+/// The internal topic of the group coordinator.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The internal topic of the transaction coordinator.
+pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";

@@ -8,12 +8,11 @@ use kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
-use metadata::Command;
+use metadata::{Command, TRANSACTION_STATE_TOPIC};
 
 use super::Context;
 use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout};
-use crate::transactions::STATE_TOPIC;
 
 pub(super) async fn create_partitions(
     context: Context,
@@ -26,7 +25,7 @@ pub(super) async fn create_partitions(
         .topics
         .iter()
         .filter(|it| !duplicates.contains(&it.name))
-        .partition(|it| &*it.name == STATE_TOPIC);
+        .partition(|it| &*it.name == TRANSACTION_STATE_TOPIC);
     let commands: Vec<Command> =
         wanted.iter().map(|it| command(it, request.validate_only)).collect();
     let outcomes = forward(&context, &commands, request_timeout(request.timeout_ms)).await;

@@ -1,6 +1,6 @@
 //! FindCoordinator: the leader of the internal partition that a key belongs to.
 
-use ::metadata::{ClusterImage, Partition};
+use ::metadata::{ClusterImage, OFFSETS_TOPIC, Partition, TRANSACTION_STATE_TOPIC};
 use kafka::messages::find_coordinator::Coordinator;
 use kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka::{ErrorCode, Str};
@@ -8,8 +8,8 @@ use kafka::{ErrorCode, Str};
 use super::Context;
 use super::lookup::endpoint_of;
 use super::topics_on_demand::create_internal_topic;
-use crate::groups::{OFFSETS_TOPIC, offsets_partition};
-use crate::transactions::{STATE_TOPIC, is_enabled, state_partition};
+use crate::groups::offsets_partition;
+use crate::transactions::{is_enabled, state_partition};
 
 /// FindCoordinator's key types.
 const GROUP: i8 = 0;
@@ -26,7 +26,7 @@ pub(super) async fn find_coordinator(
     match request.key_type {
         GROUP => create_internal_topic(&context, OFFSETS_TOPIC).await,
         TRANSACTION if is_enabled(&context.broker.image()) && !keys.is_empty() => {
-            create_internal_topic(&context, STATE_TOPIC).await
+            create_internal_topic(&context, TRANSACTION_STATE_TOPIC).await
         }
         _ => {}
     }

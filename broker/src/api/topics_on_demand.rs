@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ::metadata::control::CreateTopic;
 use ::metadata::features::RESERVED_TOPICS;
-use ::metadata::{Command, ControlError, Uuid};
+use ::metadata::{Command, ControlError, OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, Uuid};
 use config::{Setting, setting};
 use kafka::{ErrorCode, Str};
 
@@ -13,8 +13,7 @@ use super::Context;
 use super::error::ApiError;
 use crate::broker::Broker;
 use crate::control::Requester;
-use crate::groups::OFFSETS_TOPIC;
-use crate::transactions::{STATE_TOPIC, is_enabled, state_topic};
+use crate::transactions::{is_enabled, state_topic};
 
 const INTERNAL_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -45,7 +44,7 @@ pub(super) async fn create_topics_on_demand(
     // Do not auto-create reserved internal topics: they would get the ordinary topic defaults,
     // which do not suit the coordinator that uses them once its feature is enabled.
     let is_reserved = |name: &Str| match &**name {
-        STATE_TOPIC => !is_enabled(&broker.image()),
+        TRANSACTION_STATE_TOPIC => !is_enabled(&broker.image()),
         name => RESERVED_TOPICS.contains(&name),
     };
     let (reserved, names): (Vec<Str>, Vec<Str>) = names.iter().cloned().partition(is_reserved);
@@ -67,7 +66,7 @@ pub(super) async fn create_topics_on_demand(
 fn create(broker: &Broker, name: &Str) -> Command {
     let internal = match &**name {
         OFFSETS_TOPIC => Some(broker.offsets_topic()),
-        STATE_TOPIC => Some(state_topic(&broker.settings)),
+        TRANSACTION_STATE_TOPIC => Some(state_topic(&broker.settings)),
         _ => None,
     };
     // Pass -1 for a key that this broker's configuration does not set, so that the controller's

@@ -7,11 +7,11 @@ use kafka::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
 };
+use metadata::OFFSETS_TOPIC;
 use transaction_state::{Operation, Producer, Protocol};
 
 use super::Context;
 use super::topics_on_demand::create_internal_topic;
-use crate::groups::OFFSETS_TOPIC;
 use crate::transactions::is_enabled;
 
 /// The first version of all three requests that supports PRODUCER_FENCED.

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use metadata::ClusterImage;
+use metadata::{ClusterImage, TRANSACTION_STATE_TOPIC};
 use telemetry::{Kind, Page};
 use transaction_state::State;
 
 use crate::broker::Broker;
-use crate::transactions::{STATE_TOPIC, is_enabled};
+use crate::transactions::is_enabled;
 
 /// How long a scrape waits for the coordinator's shards, one per `__transaction_state` partition.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,7 +45,7 @@ pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
         "Memory of the largest transaction state partition, which janus.transaction.state.max.bytes limits",
         shards.iter().map(|it| it.state_bytes).max().unwrap_or(0),
     );
-    let topic = STATE_TOPIC.into();
+    let topic = TRANSACTION_STATE_TOPIC.into();
     let led = image
         .partitions_of(&topic)
         .filter(|it| it.leader == Some(broker.options.id) && is_enabled(image));

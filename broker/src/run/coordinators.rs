@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use metadata::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use tokio::sync::mpsc;
 
 use crate::broker::Broker;
-use crate::groups::OFFSETS_TOPIC;
 use crate::replica::LeadershipChange;
-use crate::transactions::{STATE_TOPIC, is_enabled};
+use crate::transactions::is_enabled;
 
 /// Passes leadership changes to the group and transaction coordinators until the broker stops.
 pub(super) async fn run(
@@ -25,7 +25,7 @@ pub(super) async fn run(
                 let Some(change) = change else { return };
                 match &*change.id.topic {
                     OFFSETS_TOPIC => broker.groups.follow(change),
-                    STATE_TOPIC => drop(deferred.insert(change.id.partition, change)),
+                    TRANSACTION_STATE_TOPIC => drop(deferred.insert(change.id.partition, change)),
                     _ => {}
                 }
             }

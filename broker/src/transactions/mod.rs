@@ -31,7 +31,7 @@ use transaction_state::{Call, Config, Coordinator, Outcome};
 pub use self::marker_fence::MarkerFence;
 pub use self::marker_sender::MarkerSender;
 pub use self::shards::Shards;
-pub use self::state_topic::{STATE_TOPIC, is_enabled, state_partition, state_topic};
+pub use self::state_topic::{is_enabled, state_partition, state_topic};
 pub use self::verifier::{Verification, Verifier};
 use crate::control::Membership;
 use crate::coordinator::Calls;

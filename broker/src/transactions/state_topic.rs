@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 
 use config::{Setting, Settings, setting};
 use metadata::features::TRANSACTIONS;
-use metadata::{ClusterImage, Partition};
-
-pub const STATE_TOPIC: &str = "__transaction_state";
+use metadata::{ClusterImage, Partition, TRANSACTION_STATE_TOPIC};
 
 /// Whether the feature level allows transactions. Below it, a broker may be rolled back to a
 /// release that shows aborted records to every consumer.
@@ -17,7 +15,7 @@ pub fn is_enabled(image: &ClusterImage) -> bool {
 
 /// The partition whose leader coordinates a transactional id; `None` before the topic exists.
 pub fn state_partition<'a>(image: &'a ClusterImage, id: &str) -> Option<&'a Partition> {
-    let topic = image.topics.get(STATE_TOPIC)?;
+    let topic = image.topics.get(TRANSACTION_STATE_TOPIC)?;
     image.partition(&topic.name, group_state::partition_for(id, topic.partitions)).map(|it| &**it)
 }
 

@@ -11,7 +11,7 @@ use kafka::messages::add_partitions_to_txn::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use kafka::{ErrorCode, Str};
-use metadata::{BrokerId, ClusterImage, TopicPartition};
+use metadata::{BrokerId, ClusterImage, OFFSETS_TOPIC, TopicPartition};
 use partition_log::TransactionalWrite;
 use telemetry::Counter;
 use transaction_state::Protocol;
@@ -21,7 +21,6 @@ use super::shards::Shards;
 use super::state_topic::{is_enabled, state_partition};
 use crate::clock::now_ms;
 use crate::control::Images;
-use crate::groups::OFFSETS_TOPIC;
 use crate::peer::PeerOptions;
 use crate::replica::{Partition, Replicas};
 

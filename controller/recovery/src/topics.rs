@@ -7,7 +7,9 @@ use std::sync::Arc;
 use metadata::deletion_proof::deleted_topics;
 use metadata::log_report::{LogReports, LogState};
 use metadata::recovery::RestoreTopic;
-use metadata::{BrokerId, ClusterImage, ConfigResource, Uuid};
+use metadata::{
+    BrokerId, ClusterImage, ConfigResource, OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, Uuid,
+};
 use serde::Serialize;
 
 use crate::survey::Survey;
@@ -214,7 +216,7 @@ fn restore(
         None => {
             // Use unlimited retention: the cluster's defaults might delete records that the topic's
             // lost configuration kept.
-            let is_internal = matches!(&**name, "__consumer_offsets" | "__transaction_state");
+            let is_internal = matches!(&**name, OFFSETS_TOPIC | TRANSACTION_STATE_TOPIC);
             let policy = if is_internal { "compact" } else { "delete" };
             let configs =
                 [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];

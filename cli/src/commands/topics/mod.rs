@@ -176,7 +176,7 @@ impl Alter {
 
 impl Delete {
     async fn run(self, common: &Common) -> Result<()> {
-        if self.names.iter().any(|name| name == client::TRANSACTION_STATE_TOPIC) {
+        if self.names.iter().any(|name| name == metadata::TRANSACTION_STATE_TOPIC) {
             common.output().note(
                 "warning: deleting __transaction_state leaves open transactions hanging, which stops \
                  read_committed consumers; find them with `janus transactions list --hanging`",
