@@ -1,11 +1,11 @@
 //! The broker's two clocks, in one place so that a simulation can replace them.
 
 use std::sync::OnceLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 /// Wall-clock time in milliseconds since the Unix epoch, for record timestamps and retention.
 pub fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |it| it.as_millis() as i64)
+    recorder::unix_time().as_millis() as i64
 }
 
 /// Monotonic time in milliseconds, for leases, replica lag and sessions.

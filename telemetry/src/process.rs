@@ -1,6 +1,6 @@
 //! Process metrics from the operating system, named as in Prometheus's client libraries.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use tokio::runtime::{Handle, RuntimeMetrics};
 
@@ -16,7 +16,7 @@ pub struct Process {
 
 impl Default for Process {
     fn default() -> Self {
-        let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let started = recorder::unix_time();
         Self { started: started.as_secs_f64(), busy: Recent::new(Duration::ZERO) }
     }
 }

@@ -255,6 +255,8 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
     let impure = [
         "Instant",
         "SystemTime",
+        "UNIX_EPOCH",
+        "unix_time",
         "tokio::time",
         "tokio::net",
         "tokio::fs",

@@ -1,7 +1,7 @@
 //! Cluster changes that users request from the web page. Each request names its target.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -119,7 +119,7 @@ impl Observer {
             Change::Produce { topic, partition, key, value, headers } => {
                 let record = Record {
                     offset: 0,
-                    timestamp: SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64,
+                    timestamp: UNIX_EPOCH.elapsed()?.as_millis() as i64,
                     key: key.map(Bytes::from),
                     value: value.map(Bytes::from),
                     headers: headers

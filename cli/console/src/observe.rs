@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use client::{Bootstrap, ClientError, Disks, Isolation, LATEST};
@@ -341,7 +341,7 @@ impl Observer {
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+    recorder::unix_time().as_millis() as u64
 }
 
 fn poll_backoff(took: Duration, least: Duration) -> Duration {

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use ::client::Bootstrap;
 use ::client::words::plural;
@@ -181,7 +181,7 @@ impl Shop {
             first_offsets[topic.index()] =
                 client::log_ends(&options.bootstrap, &settings, topic.name(), count).await?;
         }
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let unix = UNIX_EPOCH.elapsed().unwrap_or_default();
         let mut remarks = Vec::new();
         if let Some(plan) = &options.input {
             remarks.extend(input_remarks(plan));

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use rdkafka::ClientContext;
@@ -33,7 +33,7 @@ pub struct RunClock {
 impl RunClock {
     /// Starts the clock at zero.
     pub fn start() -> RunClock {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let unix = recorder::unix_time();
         RunClock { start: Instant::now(), start_unix_us: unix.as_micros() as u64 }
     }
 

@@ -1,7 +1,7 @@
 //! `janus transactions`: lists, describes and aborts transactions, which block `read_committed`
 //! consumers while they are open.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
@@ -211,7 +211,6 @@ fn table(transactions: &[Transaction], partitions: fn(&[String]) -> String) -> T
 }
 
 fn since(timestamp_ms: i64) -> String {
-    let now_ms =
-        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     duration(now_ms.saturating_sub(timestamp_ms.max(0) as u64))
 }

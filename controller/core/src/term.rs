@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{self, BoxFuture, OptionFuture};
@@ -620,6 +620,6 @@ async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) ->
 }
 
 pub(crate) fn unix_ms() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = recorder::unix_time();
     now.as_millis().try_into().unwrap_or(i64::MAX)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use metadata::log_report::{self, LogReport, LogReports, Verdict};
 use metadata::recovery::{RestoreTopic, Step, first_epoch};
@@ -196,7 +196,7 @@ impl<O: Operator> Recovery<'_, O> {
 
     async fn repair_partitions(&mut self, plan: &Plan) -> Result<(), Error> {
         let (active, image) = (plan.source.node, &plan.image);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         let epoch = first_epoch(plan.source.position.epoch.generation, now);
         for topic in &plan.restored_topics {
             let request = RestoreTopic { epoch, ..topic.request.clone() };

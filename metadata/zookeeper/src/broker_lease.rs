@@ -4,7 +4,7 @@
 //! alive while the lease of its session is valid. The lease expires before the session.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use metadata::{BrokerId, Listener};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -196,7 +196,7 @@ impl Holder {
     }
 
     fn value(&self) -> Vec<u8> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let now = recorder::unix_time().as_millis();
         coordination::broker_id(&self.config.listeners, self.config.rack.as_deref(), now)
     }
 }

@@ -24,7 +24,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
@@ -589,5 +589,5 @@ fn ended_or(written: Result<(), Error>) -> Result<(), Error> {
 }
 
 fn milliseconds() -> u128 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()
+    recorder::unix_time().as_millis()
 }

@@ -8,7 +8,7 @@ mod event;
 mod log;
 
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 pub use event::{
     BrokerFailure, Cause, ControllerFailure, Epoch, Event, LeaderState, PartitionId, Position,
@@ -39,6 +39,11 @@ fn uptime_us() -> u64 {
     STARTED.elapsed().as_micros() as u64
 }
 
+/// Wall-clock time since the Unix epoch, or zero if the clock is set before it.
+pub fn unix_time() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
 fn unix_us() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
+    unix_time().as_micros() as u64
 }

@@ -1,7 +1,7 @@
 //! The responses to invalid batches. The same table runs against Apache Kafka.
 
 use std::net::TcpStream;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -22,7 +22,7 @@ const LZ4_LINKED: [u8; 3] = [0x40, 0x40, 0xc0];
 type Outcome = (ErrorCode, Vec<i32>);
 
 fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
+    UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 
 /// Builds a batch as kafka-go does, with the last record's timestamp as the header's maximum. Only

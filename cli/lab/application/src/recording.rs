@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, UNIX_EPOCH};
 
 use crate::event::{Entry, Event, Expectations, History, Partition};
 
@@ -128,7 +128,7 @@ impl Progress {
 
 impl Recording {
     pub fn start() -> Self {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let unix = UNIX_EPOCH.elapsed().unwrap_or_default();
         Self {
             start: Instant::now(),
             start_unix_ms: unix.as_millis() as i64,

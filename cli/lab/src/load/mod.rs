@@ -29,7 +29,7 @@ mod transactional;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use ::client::Bootstrap;
 use anyhow::{Context, bail, ensure};
@@ -237,7 +237,7 @@ impl Load {
             client::log_ends(&options.bootstrap, &options.client, &options.topic, partitions)
                 .await?;
 
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let unix = recorder::unix_time();
         let gaps = || Arc::new(Mutex::new(Gaps::new(partitions as usize)));
         let mut sends = Vec::new();
         sends.resize_with(options.producers, || Mutex::new(SendLog::default()));

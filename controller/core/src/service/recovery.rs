@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -276,7 +276,7 @@ impl ControllerService {
             return rejected(format!("generation {generation} has already been used"));
         }
         warn!("Recovering the metadata from a copy, in generation {generation}");
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = recorder::unix_time();
         Ok(bootstrap(&self.multiplexer, recovered_records(&image, generation, now), generation)
             .await?)
     }
