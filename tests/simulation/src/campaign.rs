@@ -69,12 +69,12 @@ pub struct Seeds {
 }
 
 /// The result of one simulation run.
-pub struct Played {
+pub struct RunResult {
     pub passed: bool,
     pub text: String,
 }
 
-impl Played {
+impl RunResult {
     /// The failure, as `KIND: MESSAGE`.
     pub fn failure(&self) -> Option<&str> {
         self.text.lines().find_map(|line| Some(line.split_once(": FAILED ")?.1))
@@ -122,9 +122,9 @@ impl Campaign {
         worker: &mut Worker,
         name: &str,
         history: &History,
-    ) -> Result<Played, String> {
+    ) -> Result<RunResult, String> {
         let (passed, text) = worker.run(&self.job(name.into(), history))?;
-        Ok(Played { passed, text })
+        Ok(RunResult { passed, text })
     }
 
     fn job(&self, name: String, history: &History) -> Job {
@@ -162,7 +162,7 @@ impl Campaign {
         Ok(passed)
     }
 
-    pub fn run_seed(&self, worker: &mut Worker, seed: u64) -> Result<Played, String> {
+    pub fn run_seed(&self, worker: &mut Worker, seed: u64) -> Result<RunResult, String> {
         let mut played = self.run(worker, &format!("seed {seed}"), &generate(seed, self.family))?;
         if !played.passed {
             let family = self.family.map(|it| format!(" --family {it}")).unwrap_or_default();
@@ -228,7 +228,7 @@ impl Campaign {
             // Exceeding a resource limit or crashing does not count as the known failure.
             let is_stopped = !played.passed && supervisor::STOP_KINDS.contains(&played.kind());
             let fails_until = history.fails_until.filter(|_| !is_stopped);
-            let Played { passed, mut text } = played;
+            let RunResult { passed, mut text } = played;
             let is_expected = passed == fails_until.is_none();
             if is_expected && files.len() > 1 {
                 text = if passed { coverage::without_reached(&text) } else { String::new() };
@@ -359,7 +359,7 @@ impl Campaign {
                 let error = format!("{count} seeds fail without a mutant; run `simulation seeds`");
                 return if count < self.max_failures { Ok(true) } else { Err(error) };
             }
-            found.lock().expect(NO_PANIC).push((seed, Played { passed, text }.headline()));
+            found.lock().expect(NO_PANIC).push((seed, RunResult { passed, text }.headline()));
             Ok(false)
         })?;
         Ok(found.into_inner().expect(NO_PANIC).into_iter().min())

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use crate::client::Client;
-use crate::cluster::{Backup, Cluster, Leaver, Mode, has_slow_ensemble};
+use crate::cluster::{Backup, Cluster, IsrRemoval, Mode, has_slow_ensemble};
 use crate::coverage::Reached;
 use crate::faults::Faults;
-use crate::history::{History, Kind, Machine, Operation, Partition, Producer, Step, Trouble};
+use crate::history::{FaultKind, History, Kind, Machine, Operation, Partition, Producer, Step};
 use crate::judge::{
     self, Event, Evidence, LAST_READER, OPERATOR, Violation, WAIT_TIMEOUT, check_compacted,
     check_deletions, check_directories, check_evidence, check_last_copies, check_replicas,
@@ -271,9 +271,9 @@ impl Play {
         let lag_max_ms =
             self.history.settings.iter().find(|it| it.key == "replica.lag.time.max.ms");
         let lag_max_ms = lag_max_ms.and_then(|it| it.value.parse().ok()).unwrap_or(30_000);
-        for leaver in self.cluster.metadata.take_leavers() {
-            if !self.faults.explain_leaving(&leaver, lag_max_ms * MILLISECOND) {
-                let Leaver { partition, broker, .. } = leaver;
+        for removal in self.cluster.metadata.take_isr_removals() {
+            if !self.faults.explain_isr_removal(&removal, lag_max_ms * MILLISECOND) {
+                let IsrRemoval { partition, broker, .. } = removal;
                 let what = format!(
                     "broker {broker} left the ISR of {partition}, but has not lagged for {lag_max_ms} ms and there was no network partition"
                 );
@@ -294,15 +294,15 @@ impl Play {
         let was_well = self.faults.was_well_until(since);
         let controllers = self.history.controllers;
         match fault {
-            Trouble::Isolate { of: Machine::Broker(number), from: Kind::Brokers } if was_well => {
+            FaultKind::Isolate { of: Machine::Broker(number), from: Kind::Brokers } if was_well => {
                 self.check_isolated_broker(*number as i32, since);
             }
-            Trouble::Isolate { of: Machine::Controller(_), from: Kind::Brokers }
+            FaultKind::Isolate { of: Machine::Controller(_), from: Kind::Brokers }
                 if was_well && controllers > 1 =>
             {
                 self.check_isolated_controller();
             }
-            Trouble::Cut { from: Machine::Controller(_), to: Machine::Broker(number) }
+            FaultKind::Cut { from: Machine::Controller(_), to: Machine::Broker(number) }
                 if controllers == 1 =>
             {
                 self.check_unanswered_broker(*number as i32);

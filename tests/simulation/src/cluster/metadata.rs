@@ -45,7 +45,7 @@ struct Known {
     /// How many times controllers have opened a metadata store.
     opened: u64,
     violation: Option<String>,
-    leavers: Vec<Leaver>,
+    isr_removals: Vec<IsrRemoval>,
     /// When the ISR of each replicated partition shrank to only its leader.
     alone_since: BTreeMap<(Uuid, i32), Time>,
     /// The leader of each partition, and the time of its election.
@@ -70,7 +70,7 @@ struct Known {
 }
 
 /// An active broker that left an ISR, though it still has a replica.
-pub struct Leaver {
+pub struct IsrRemoval {
     pub at: Time,
     /// The election time of the controller that shrank the ISR, taken from its first metadata
     /// commit.
@@ -115,8 +115,8 @@ impl Metadata {
     }
 
     /// The brokers that left an ISR since the last call.
-    pub fn take_leavers(&self) -> Vec<Leaver> {
-        std::mem::take(&mut self.lock().leavers)
+    pub fn take_isr_removals(&self) -> Vec<IsrRemoval> {
+        std::mem::take(&mut self.lock().isr_removals)
     }
 
     pub fn has_unclean_elections(&self) -> bool {
@@ -244,14 +244,14 @@ impl Known {
             let left = left.filter(|it| before.leader != Some(**it));
             let left = left.filter(|it| after.replicas.contains(it) && self.image.is_active(**it));
             let left = left.filter(|it| after.replica_state(**it) == ReplicaState::Online);
-            let leaver = |broker: &BrokerId| Leaver {
+            let removal = |broker: &BrokerId| IsrRemoval {
                 at: now(),
                 elected_at: self.elected_at,
                 partition: after.id.clone(),
                 broker: *broker,
                 incarnation: self.image.brokers[broker].incarnation,
             };
-            self.leavers.extend(left.map(leaver));
+            self.isr_removals.extend(left.map(removal));
         }
     }
 

@@ -34,7 +34,7 @@ use crate::world::World;
 pub use self::succession::NEW_CHROOT;
 pub use controller::ControllerProcess;
 pub use disks::Backup;
-pub use metadata::{Leaver, Metadata};
+pub use metadata::{IsrRemoval, Metadata};
 pub use secret::tool_credentials;
 pub use zookeeper::has_slow_ensemble;
 

@@ -19,8 +19,10 @@ use metadata::ClusterImage;
 use self::losses::Loss;
 use self::operator::Incident;
 use self::storage::{Storage, TRIGGER_WINDOW};
-use crate::cluster::{Backup, Cluster, Layout, Leaver, id_of, ports_of};
-use crate::history::{Fault, History, Kind, Machine, Operation, OperatorFault, Partition, Trouble};
+use crate::cluster::{Backup, Cluster, IsrRemoval, Layout, id_of, ports_of};
+use crate::history::{
+    Fault, FaultKind, History, Kind, Machine, Operation, OperatorFault, Partition,
+};
 use crate::judge::{Evidence, check_last_copies, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::kernel;
@@ -47,7 +49,7 @@ const RETRY: Time = 100 * MILLISECOND;
 pub struct Faults {
     /// Pending faults, ordered by start time.
     coming: VecDeque<(Time, Fault)>,
-    active: Vec<(Time, Trouble)>,
+    active: Vec<(Time, FaultKind)>,
     /// Brokers that stopped uncleanly since all ISRs were full.
     stopped: BTreeSet<i32>,
     /// Whether a client may reassign a partition to two brokers.
@@ -69,7 +71,7 @@ pub struct Faults {
     /// Brokers whose replicas may have gone offline because of a disk fault.
     bad_disks: BTreeSet<i32>,
     /// The latest fault and its start time. `None` if any fault has ended since.
-    newest: Option<(Trouble, Time)>,
+    newest: Option<(FaultKind, Time)>,
     /// The feature level of servers that are not upgraded.
     old_level: Option<i16>,
     incident: Incident,
@@ -160,19 +162,19 @@ impl Faults {
         self.restart(now, cluster, evidence);
         // End faults one at a time, because ending an operator fault inspects those still active.
         while let Some(index) = self.active.iter().position(|(until, _)| *until <= now) {
-            let (until, trouble) = self.active.remove(index);
-            match self.end(&trouble, cluster) {
+            let (until, fault) = self.active.remove(index);
+            match self.end(&fault, cluster) {
                 true => {
                     self.newest = None;
-                    evidence.tell("fault", format!("{trouble}: ended"));
+                    evidence.tell("fault", format!("{fault}: ended"));
                 }
                 // Retry later: the process is still shutting down, or blocked on its disk.
-                false => self.active.push((until.max(now) + RETRY, trouble)),
+                false => self.active.push((until.max(now) + RETRY, fault)),
             }
         }
         while self.coming.front().is_some_and(|(at, _)| *at <= now) {
             let (at, fault) = self.coming.pop_front().expect("just seen");
-            if fault.what == Trouble::Settle {
+            if fault.what == FaultKind::Settle {
                 let is_settled = is_whole && self.active.is_empty();
                 let delay = now - at + if is_settled { 0 } else { RETRY };
                 self.coming.iter_mut().for_each(|(at, _)| *at += delay);
@@ -203,7 +205,7 @@ impl Faults {
             }
             let detail = self.begin(&what, now + lasts, cluster, evidence);
             evidence.tell("fault", format!("{what}, for {lasts_ms} ms{detail}"));
-            let is_trigger = matches!(what, Trouble::PowerCutDuring { .. });
+            let is_trigger = matches!(what, FaultKind::PowerCutDuring { .. });
             if !is_trigger && !detail.starts_with(SKIPPED) {
                 self.count(&what, evidence);
             }
@@ -225,17 +227,17 @@ impl Faults {
     }
 
     /// Adds a started fault, and the faults that it overlaps with, to the coverage statistics.
-    fn count(&self, what: &Trouble, evidence: &mut Evidence) {
+    fn count(&self, what: &FaultKind, evidence: &mut Evidence) {
         let unrepaired = self.corrupt_brokers().next().map(|_| "corrupt".to_owned());
         let active = self.active.iter().map(|it| &it.1);
-        let active = active.filter(|it| !matches!(it, Trouble::PowerCutDuring { .. }));
+        let active = active.filter(|it| !matches!(it, FaultKind::PowerCutDuring { .. }));
         evidence.reached.add_fault(&kind_of(what), active.map(kind_of).chain(unrepaired));
     }
 
     /// Whether the faults justify an ISR shrink: the follower may have lagged for `lag_max`, or may
     /// not have reached its leader for a session timeout.
-    pub fn explain_leaving(&self, leaver: &Leaver, lag_max: Time) -> bool {
-        let Leaver { at, elected_at, broker, incarnation, .. } = *leaver;
+    pub fn explain_isr_removal(&self, removal: &IsrRemoval, lag_max: Time) -> bool {
+        let IsrRemoval { at, elected_at, broker, incarnation, .. } = *removal;
         self.bad_disks.contains(&broker)
             // Allow the shrink if the follower has been down for a session timeout, with no
             // controller available to fence it.
@@ -250,9 +252,9 @@ impl Faults {
 
     /// The latest fault and its start time, if it is older than `time` and no fault has ended
     /// since.
-    pub fn newest_for(&self, time: Time) -> Option<(&Trouble, Time)> {
-        let (trouble, since) = self.newest.as_ref().filter(|_| !self.incident.is_open())?;
-        (now() > since + time).then_some((trouble, *since))
+    pub fn newest_for(&self, time: Time) -> Option<(&FaultKind, Time)> {
+        let (fault, since) = self.newest.as_ref().filter(|_| !self.incident.is_open())?;
+        (now() > since + time).then_some((fault, *since))
     }
 
     /// Whether the cluster was healthy until the fault that began at `since`.
@@ -260,16 +262,16 @@ impl Faults {
         self.disturbed_since == Some(since)
     }
 
-    fn is_allowed(&self, trouble: &Trouble, layout: &Layout) -> bool {
-        let subject = subject_of(trouble, layout);
-        let meets = |(_, other): &(Time, Trouble)| subject_of(other, layout) == subject;
+    fn is_allowed(&self, fault: &FaultKind, layout: &Layout) -> bool {
+        let subject = subject_of(fault, layout);
+        let meets = |(_, other): &(Time, FaultKind)| subject_of(other, layout) == subject;
         let overlaps = self.storage.history.overlap;
-        let within_the_model = match trouble {
-            Trouble::Corrupt { .. } => return true,
-            Trouble::PowerCut(Machine::Broker(_)) => overlaps || self.stopped.is_empty(),
-            Trouble::Damage { .. } => self.stopped.is_empty(),
-            Trouble::Kill(Machine::Broker(_)) => overlaps || !self.lossy,
-            Trouble::Operator(fault) => return self.allows_operator_fault(*fault),
+        let within_the_model = match fault {
+            FaultKind::Corrupt { .. } => return true,
+            FaultKind::PowerCut(Machine::Broker(_)) => overlaps || self.stopped.is_empty(),
+            FaultKind::Damage { .. } => self.stopped.is_empty(),
+            FaultKind::Kill(Machine::Broker(_)) => overlaps || !self.lossy,
+            FaultKind::Operator(fault) => return self.allows_operator_fault(*fault),
             _ => true,
         };
         within_the_model && !self.active.iter().any(meets)
@@ -278,7 +280,7 @@ impl Faults {
     /// Starts a fault. Returns details for the event log.
     fn begin(
         &mut self,
-        what: &Trouble,
+        what: &FaultKind,
         until: Time,
         cluster: &mut Cluster,
         evidence: &mut Evidence,
@@ -286,12 +288,12 @@ impl Faults {
         let layout = cluster.layout.clone();
         let place = |place: &Machine| node_of(*place, &layout);
         match what {
-            Trouble::Kill(at) => {
+            FaultKind::Kill(at) => {
                 let node = place(at);
                 self.stops(node, cluster);
                 cluster.kill(node);
             }
-            Trouble::PowerCut(at) => {
+            FaultKind::PowerCut(at) => {
                 let node = place(at);
                 self.stops(node, cluster);
                 let is_needed = cluster.metadata.with(|image| {
@@ -305,7 +307,7 @@ impl Faults {
                 self.storage.note(cluster, node, Loss::Power);
                 return format!("; {} bytes were not synced", cluster.cut_power(node));
             }
-            Trouble::Damage { of, on } => {
+            FaultKind::Damage { of, on } => {
                 let node = place(on);
                 let is_only_one = cluster.metadata.with(|image| replicas(image, of)) < 2;
                 self.stops(node, cluster);
@@ -339,29 +341,29 @@ impl Faults {
                     None => "; no data to corrupt".into(),
                 };
             }
-            Trouble::Operator(fault) => {
+            FaultKind::Operator(fault) => {
                 if let Err(reason) = self.begin_operator_fault(*fault, until, cluster, evidence) {
                     return format!("{SKIPPED}{reason}");
                 }
             }
-            Trouble::PowerCutDuring { .. }
-            | Trouble::Corrupt { .. }
-            | Trouble::DiskSize { .. }
-            | Trouble::Settle => {
+            FaultKind::PowerCutDuring { .. }
+            | FaultKind::Corrupt { .. }
+            | FaultKind::DiskSize { .. }
+            | FaultKind::Settle => {
                 let begun = self.begin_storage_fault(what, until - now(), cluster);
                 return begun.unwrap_or_else(|reason| format!("{SKIPPED}{reason}"));
             }
-            Trouble::SwapAddresses(one, other) => {
+            FaultKind::SwapAddresses(one, other) => {
                 cluster.world.swap_addresses(0..layout.client_node(), place(one), place(other));
             }
-            Trouble::Terminate(at) | Trouble::Upgrade(at) | Trouble::Downgrade(at) => {
+            FaultKind::Terminate(at) | FaultKind::Upgrade(at) | FaultKind::Downgrade(at) => {
                 let node = place(at);
                 self.stops(node, cluster);
                 cluster.terminate(node);
             }
-            Trouble::Freeze(at) => cluster.freeze(place(at), true),
-            Trouble::Cut { from, to } => cluster.world.cut(place(from), place(to)),
-            Trouble::Isolate { of, from } => {
+            FaultKind::Freeze(at) => cluster.freeze(place(at), true),
+            FaultKind::Cut { from, to } => cluster.world.cut(place(from), place(to)),
+            FaultKind::Isolate { of, from } => {
                 let node = place(of);
                 let others = match from {
                     Kind::Brokers => layout.broker_nodes(),
@@ -372,7 +374,7 @@ impl Faults {
                     cluster.world.cut(other, node);
                 }
             }
-            Trouble::DelayConnections(it) => cluster.world.delay_connections(ConnectionDelay {
+            FaultKind::DelayConnections(it) => cluster.world.delay_connections(ConnectionDelay {
                 count: it.count,
                 api_key: it.api as i16,
                 responses: it.responses,
@@ -380,28 +382,30 @@ impl Faults {
                 ports: ports_of(it.api, it.responses),
                 until,
             }),
-            Trouble::Losses { per_mille } => cluster.world.lose_packets(*per_mille),
-            Trouble::Delays { up_to_ms } => {
+            FaultKind::Losses { per_mille } => cluster.world.lose_packets(*per_mille),
+            FaultKind::Delays { up_to_ms } => {
                 cluster.world.set_latency((LATENCY.0, up_to_ms * MILLISECOND));
             }
-            Trouble::Clock { of, ahead_ms } => cluster.world.move_wall_clock(place(of), *ahead_ms),
-            Trouble::FullDisk { of, room_bytes } => {
+            FaultKind::Clock { of, ahead_ms } => {
+                cluster.world.move_wall_clock(place(of), *ahead_ms)
+            }
+            FaultKind::FullDisk { of, room_bytes } => {
                 let faults = DiskFaults { room: Some(*room_bytes), ..DiskFaults::default() };
                 self.bad_disks.insert(id_of(place(of)));
                 cluster.world.set_disk_faults(place(of), faults);
             }
-            Trouble::BrokenDisk(of) => {
+            FaultKind::BrokenDisk(of) => {
                 let faults = DiskFaults { fails_writes: true, ..DiskFaults::default() };
                 self.bad_disks.insert(id_of(place(of)));
                 cluster.world.set_disk_faults(place(of), faults);
             }
-            Trouble::SlowDisk { of, takes_ms } => {
+            FaultKind::SlowDisk { of, takes_ms } => {
                 let time = takes_ms * MILLISECOND;
                 let faults =
                     DiskFaults { write_time: time, sync_time: time, ..DiskFaults::default() };
                 cluster.world.set_disk_faults(place(of), faults);
             }
-            Trouble::Unreadable { of, on } => {
+            FaultKind::Unreadable { of, on } => {
                 let unreadable = Some(cluster.replica(place(on), of));
                 cluster.unreadable_replicas.extend(unreadable.clone());
                 let faults = DiskFaults { unreadable, ..DiskFaults::default() };
@@ -413,49 +417,51 @@ impl Faults {
     }
 
     /// Ends a fault. Returns false if it cannot end yet.
-    fn end(&mut self, what: &Trouble, cluster: &mut Cluster) -> bool {
+    fn end(&mut self, what: &FaultKind, cluster: &mut Cluster) -> bool {
         let layout = cluster.layout.clone();
         let place = |place: &Machine| node_of(*place, &layout);
         match what {
-            Trouble::Kill(at)
-            | Trouble::PowerCut(at)
-            | Trouble::Terminate(at)
-            | Trouble::Upgrade(at)
-            | Trouble::Downgrade(at)
-            | Trouble::Damage { on: at, .. } => {
+            FaultKind::Kill(at)
+            | FaultKind::PowerCut(at)
+            | FaultKind::Terminate(at)
+            | FaultKind::Upgrade(at)
+            | FaultKind::Downgrade(at)
+            | FaultKind::Damage { on: at, .. } => {
                 let node = place(at);
                 if cluster.world.runs(node) {
                     return false;
                 }
                 match what {
-                    Trouble::Upgrade(_) => drop(cluster.caps.remove(&node)),
-                    Trouble::Downgrade(_) => {
+                    FaultKind::Upgrade(_) => drop(cluster.caps.remove(&node)),
+                    FaultKind::Downgrade(_) => {
                         cluster.caps.extend(self.old_level.map(|it| (node, it)))
                     }
                     _ => {}
                 }
                 cluster.start(node);
             }
-            Trouble::Operator(fault) => self.end_operator_fault(*fault, cluster),
-            Trouble::SwapAddresses(..) => cluster.world.restore_addresses(),
-            Trouble::Freeze(at) => cluster.freeze(place(at), false),
-            Trouble::Cut { .. } | Trouble::Isolate { .. } => cluster.world.heal(),
-            Trouble::DelayConnections(_) => {}
-            Trouble::PowerCutDuring { .. }
-            | Trouble::Corrupt { .. }
-            | Trouble::DiskSize { .. }
-            | Trouble::Settle => {
+            FaultKind::Operator(fault) => self.end_operator_fault(*fault, cluster),
+            FaultKind::SwapAddresses(..) => cluster.world.restore_addresses(),
+            FaultKind::Freeze(at) => cluster.freeze(place(at), false),
+            FaultKind::Cut { .. } | FaultKind::Isolate { .. } => cluster.world.heal(),
+            FaultKind::DelayConnections(_) => {}
+            FaultKind::PowerCutDuring { .. }
+            | FaultKind::Corrupt { .. }
+            | FaultKind::DiskSize { .. }
+            | FaultKind::Settle => {
                 self.end_storage_fault(what, cluster);
             }
-            Trouble::Losses { .. } => cluster.world.lose_packets(0),
-            Trouble::Delays { .. } => cluster.world.set_latency(LATENCY),
-            Trouble::Clock { of, ahead_ms } => cluster.world.move_wall_clock(place(of), -ahead_ms),
-            Trouble::FullDisk { of, .. }
-            | Trouble::BrokenDisk(of)
-            | Trouble::Unreadable { on: of, .. }
-            | Trouble::SlowDisk { of, .. } => {
+            FaultKind::Losses { .. } => cluster.world.lose_packets(0),
+            FaultKind::Delays { .. } => cluster.world.set_latency(LATENCY),
+            FaultKind::Clock { of, ahead_ms } => {
+                cluster.world.move_wall_clock(place(of), -ahead_ms)
+            }
+            FaultKind::FullDisk { of, .. }
+            | FaultKind::BrokenDisk(of)
+            | FaultKind::Unreadable { on: of, .. }
+            | FaultKind::SlowDisk { of, .. } => {
                 cluster.world.set_disk_faults(place(of), DiskFaults::default());
-                if matches!(what, Trouble::BrokenDisk(_) | Trouble::Unreadable { .. }) {
+                if matches!(what, FaultKind::BrokenDisk(_) | FaultKind::Unreadable { .. }) {
                     self.storage.failed_disks.insert(place(of));
                 }
                 // Keep the fault active while the node waits for its disk: slow writes may have
@@ -487,7 +493,7 @@ impl Faults {
         let brokers = (1..=cluster.layout.brokers).map(Machine::Broker);
         for place in brokers.chain((1..=cluster.layout.controllers).map(Machine::Controller)) {
             let node = node_of(place, &cluster.layout);
-            let at = |trouble| process_of(trouble).map(|it| node_of(it, &cluster.layout));
+            let at = |fault| process_of(fault).map(|it| node_of(it, &cluster.layout));
             let meant = self.active.iter().any(|(_, it)| at(it) == Some(node));
             if cluster.is_outdated(node) && !meant {
                 // Kill the server so that it restarts upgraded: a higher feature level was
@@ -498,96 +504,96 @@ impl Faults {
                 evidence.tell("fault", format!("{place} exited"));
                 self.incident.exited(node, cluster, evidence);
                 self.stops(node, cluster);
-                self.active.push((now + RESTART_PAUSE_MS * MILLISECOND, Trouble::Kill(place)));
+                self.active.push((now + RESTART_PAUSE_MS * MILLISECOND, FaultKind::Kill(place)));
             }
         }
     }
 }
 
 /// The process that a fault stops or freezes.
-fn process_of(trouble: &Trouble) -> Option<Machine> {
-    match trouble {
-        Trouble::Kill(place)
-        | Trouble::PowerCut(place)
-        | Trouble::Terminate(place)
-        | Trouble::Upgrade(place)
-        | Trouble::Downgrade(place)
-        | Trouble::Damage { on: place, .. }
-        | Trouble::Freeze(place) => Some(*place),
+fn process_of(fault: &FaultKind) -> Option<Machine> {
+    match fault {
+        FaultKind::Kill(place)
+        | FaultKind::PowerCut(place)
+        | FaultKind::Terminate(place)
+        | FaultKind::Upgrade(place)
+        | FaultKind::Downgrade(place)
+        | FaultKind::Damage { on: place, .. }
+        | FaultKind::Freeze(place) => Some(*place),
         _ => None,
     }
 }
 
 /// The fault's keyword in the text format.
-fn kind_of(trouble: &Trouble) -> String {
-    trouble.to_string().split(' ').next().unwrap_or_default().to_owned()
+fn kind_of(fault: &FaultKind) -> String {
+    fault.to_string().split(' ').next().unwrap_or_default().to_owned()
 }
 
-fn may_destroy(trouble: &Trouble) -> bool {
+fn may_destroy(fault: &FaultKind) -> bool {
     matches!(
-        trouble,
-        Trouble::PowerCut(_)
-            | Trouble::PowerCutDuring { .. }
-            | Trouble::Corrupt { .. }
-            | Trouble::Damage { .. }
-            | Trouble::Operator(OperatorFault::Replace { .. })
+        fault,
+        FaultKind::PowerCut(_)
+            | FaultKind::PowerCutDuring { .. }
+            | FaultKind::Corrupt { .. }
+            | FaultKind::Damage { .. }
+            | FaultKind::Operator(OperatorFault::Replace { .. })
     )
 }
 
-fn is_of_directory(trouble: &Trouble) -> bool {
+fn is_of_directory(fault: &FaultKind) -> bool {
     matches!(
-        trouble,
-        Trouble::DiskSize { .. }
-            | Trouble::Operator(
+        fault,
+        FaultKind::DiskSize { .. }
+            | FaultKind::Operator(
                 OperatorFault::MissingDirectory { .. } | OperatorFault::FailedDirectory { .. }
             )
     )
 }
 
 /// Whether a fault can keep a running follower from fetching from a running leader.
-fn silences(trouble: &Trouble) -> bool {
+fn silences(fault: &FaultKind) -> bool {
     matches!(
-        trouble,
-        Trouble::Cut { .. }
-            | Trouble::Isolate { .. }
-            | Trouble::Losses { .. }
-            | Trouble::Delays { .. }
-            | Trouble::DelayConnections(_)
-            | Trouble::Freeze(_)
-            | Trouble::SwapAddresses(..)
-            | Trouble::SlowDisk { .. }
+        fault,
+        FaultKind::Cut { .. }
+            | FaultKind::Isolate { .. }
+            | FaultKind::Losses { .. }
+            | FaultKind::Delays { .. }
+            | FaultKind::DelayConnections(_)
+            | FaultKind::Freeze(_)
+            | FaultKind::SwapAddresses(..)
+            | FaultKind::SlowDisk { .. }
     )
 }
 
 /// The resource and node that a fault affects. Faults on the same resource never overlap.
-fn subject_of(trouble: &Trouble, layout: &Layout) -> (&'static str, Option<NodeId>) {
-    let (what, place) = match trouble {
-        Trouble::Cut { .. } | Trouble::Isolate { .. } => ("links", None),
-        Trouble::SwapAddresses(one, _) => ("addresses", Some(*one)),
-        Trouble::DelayConnections(it) => ("connections", it.on),
-        Trouble::PowerCutDuring { on, .. } => ("trigger", Some(*on)),
-        Trouble::DiskSize { number: 1, on, .. } => ("first directory", Some(*on)),
-        Trouble::DiskSize { on, .. } => ("second directory", Some(*on)),
-        Trouble::Losses { .. } => ("losses", None),
-        Trouble::Delays { .. } => ("delays", None),
-        Trouble::Clock { of, .. } => ("clock", Some(*of)),
-        Trouble::FullDisk { of, .. }
-        | Trouble::BrokenDisk(of)
-        | Trouble::Unreadable { on: of, .. }
-        | Trouble::SlowDisk { of, .. } => ("disk", Some(*of)),
+fn subject_of(fault: &FaultKind, layout: &Layout) -> (&'static str, Option<NodeId>) {
+    let (what, place) = match fault {
+        FaultKind::Cut { .. } | FaultKind::Isolate { .. } => ("links", None),
+        FaultKind::SwapAddresses(one, _) => ("addresses", Some(*one)),
+        FaultKind::DelayConnections(it) => ("connections", it.on),
+        FaultKind::PowerCutDuring { on, .. } => ("trigger", Some(*on)),
+        FaultKind::DiskSize { number: 1, on, .. } => ("first directory", Some(*on)),
+        FaultKind::DiskSize { on, .. } => ("second directory", Some(*on)),
+        FaultKind::Losses { .. } => ("losses", None),
+        FaultKind::Delays { .. } => ("delays", None),
+        FaultKind::Clock { of, .. } => ("clock", Some(*of)),
+        FaultKind::FullDisk { of, .. }
+        | FaultKind::BrokenDisk(of)
+        | FaultKind::Unreadable { on: of, .. }
+        | FaultKind::SlowDisk { of, .. } => ("disk", Some(*of)),
         other => ("process", process_of(other)),
     };
     (what, place.map(|it| node_of(it, layout)))
 }
 
 /// Whether a fault applies to this cluster, which may have no ZooKeeper servers.
-fn concerns(trouble: &Trouble, layout: &Layout) -> bool {
+fn concerns(fault: &FaultKind, layout: &Layout) -> bool {
     let is_there = |place: Machine| !matches!(place, Machine::Server(_)) || layout.servers > 0;
-    match trouble {
-        Trouble::Cut { from, to } | Trouble::SwapAddresses(from, to) => {
+    match fault {
+        FaultKind::Cut { from, to } | FaultKind::SwapAddresses(from, to) => {
             is_there(*from) && is_there(*to) && node_of(*from, layout) != node_of(*to, layout)
         }
-        Trouble::Clock { of, .. } => is_there(*of),
+        FaultKind::Clock { of, .. } => is_there(*of),
         other => process_of(other).is_none_or(is_there),
     }
 }

@@ -12,7 +12,7 @@ use super::losses::Loss;
 use super::{Faults, node_of, process_of};
 use crate::client::Runbook;
 use crate::cluster::{Backup, Cluster, Mode, id_of};
-use crate::history::{Contents, Disks, History, Machine, OperatorFault, Trouble};
+use crate::history::{Contents, Disks, FaultKind, History, Machine, OperatorFault};
 use crate::judge::{Evidence, now};
 use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::kernel;
@@ -152,7 +152,7 @@ impl Faults {
         let is_displaced = self
             .active
             .iter()
-            .any(|(_, it)| matches!(it, Trouble::Operator(it) if is_temporary(*it)));
+            .any(|(_, it)| matches!(it, FaultKind::Operator(it) if is_temporary(*it)));
         // Let only one broker at a time lose data, so that every committed record survives on
         // another.
         let is_second_loss =
@@ -345,13 +345,13 @@ impl Faults {
             let node = node_of(*server, &cluster.layout);
             self.stops(node, cluster);
             cluster.kill(node);
-            let affects = |fault: &Trouble| {
+            let affects = |fault: &FaultKind| {
                 process_of(fault).is_some_and(|it| node_of(it, &cluster.layout) == node)
             };
-            self.active.retain(|(_, it)| !(affects(it) && matches!(it, Trouble::Freeze(_))));
+            self.active.retain(|(_, it)| !(affects(it) && matches!(it, FaultKind::Freeze(_))));
             match self.active.iter_mut().find(|(_, it)| affects(it)) {
                 Some((end, _)) => *end = until.max(*end),
-                None => self.active.push((until, Trouble::Kill(*server))),
+                None => self.active.push((until, FaultKind::Kill(*server))),
             }
         }
     }

@@ -10,7 +10,7 @@ use super::corruption::Corruption;
 use super::losses::{Loss, Losses};
 use super::{Faults, node_of};
 use crate::cluster::{Cluster, id_of};
-use crate::history::{History, Machine, Trouble};
+use crate::history::{FaultKind, History, Machine};
 use crate::judge::{Evidence, LogId, excuse_destroyed, now};
 use crate::kernel::{MILLISECOND, NodeId, PowerCutTrigger, SECOND, Time, used_bytes};
 use crate::logs;
@@ -68,7 +68,7 @@ impl Faults {
     /// Starts a storage fault. Returns details for the event log, or the reason why it is skipped.
     pub(super) fn begin_storage_fault(
         &mut self,
-        what: &Trouble,
+        what: &FaultKind,
         lasts: Time,
         cluster: &mut Cluster,
     ) -> Result<String, &'static str> {
@@ -76,13 +76,13 @@ impl Faults {
             return Err("the history has no line \"overlap\"");
         }
         match what {
-            Trouble::PowerCutDuring { activity, changes, on } => {
+            FaultKind::PowerCutDuring { activity, changes, on } => {
                 let node = node_of(*on, &cluster.layout);
                 let trigger = PowerCutTrigger { activity: Some(*activity), changes: *changes };
                 kernel(|it| it.set_power_cut_trigger(node, Some(trigger)));
                 self.storage.armed.push((node, lasts));
             }
-            Trouble::Corrupt { of, on } => {
+            FaultKind::Corrupt { of, on } => {
                 let node = node_of(*on, &cluster.layout);
                 let corrupted = self.storage.corruption.inject(cluster, of, node);
                 // Count the corruption as data loss: without this batch, the replica may be unable
@@ -91,7 +91,7 @@ impl Faults {
                 self.bad_disks.insert(id_of(node));
                 return Ok(format!("; {}", corrupted.ok_or("no flushed batch has another copy")?));
             }
-            Trouble::DiskSize { number, on, free_percent } => {
+            FaultKind::DiskSize { number, on, free_percent } => {
                 let node = node_of(*on, &cluster.layout);
                 let directory = cluster.directory(node, *number);
                 let size = used_bytes(&directory) * (100 + free_percent) / 100;
@@ -104,14 +104,14 @@ impl Faults {
         Ok(String::new())
     }
 
-    pub(super) fn end_storage_fault(&mut self, what: &Trouble, cluster: &Cluster) {
+    pub(super) fn end_storage_fault(&mut self, what: &FaultKind, cluster: &Cluster) {
         match what {
-            Trouble::PowerCutDuring { on, .. } => {
+            FaultKind::PowerCutDuring { on, .. } => {
                 let node = node_of(*on, &cluster.layout);
                 kernel(|it| it.set_power_cut_trigger(node, None));
                 self.storage.armed.retain(|it| it.0 != node);
             }
-            Trouble::DiskSize { number, on, .. } => {
+            FaultKind::DiskSize { number, on, .. } => {
                 let directory = cluster.directory(node_of(*on, &cluster.layout), *number);
                 kernel(|kernel| {
                     let volume = kernel.volume(&directory);
@@ -127,7 +127,10 @@ impl Faults {
         for node in std::mem::take(&mut cluster.world.triggered) {
             let lasts =
                 self.storage.armed.extract_if(.., |it| it.0 == node).last().map_or(0, |it| it.1);
-            let is_trigger = |(_, it): &mut (Time, Trouble)| matches!(it, Trouble::PowerCutDuring { on, .. } if node_of(*on, &cluster.layout) == node);
+            let is_trigger = |(_, it): &mut (Time, FaultKind)| {
+                matches!(it, FaultKind::PowerCutDuring { on, .. }
+                    if node_of(*on, &cluster.layout) == node)
+            };
             let fired: Vec<_> = self.active.extract_if(.., is_trigger).collect();
             for (_, trigger) in fired {
                 evidence.tell("fault", format!("{trigger}: fired, for {} ms", lasts / MILLISECOND));
@@ -172,7 +175,7 @@ impl Faults {
             cluster.layout.broker_nodes().find(|it| cluster.directories(*it).contains(missing))
         });
         let unreadable = self.active.iter().filter_map(|(_, it)| match it {
-            Trouble::Unreadable { on, .. } => Some(id_of(node_of(*on, &cluster.layout))),
+            FaultKind::Unreadable { on, .. } => Some(id_of(node_of(*on, &cluster.layout))),
             _ => None,
         });
         let unreadable: Vec<i32> = unreadable.collect();

@@ -2,7 +2,7 @@
 
 use super::generate::Draw;
 use super::situations::add_fault;
-use super::{History, Machine, Operation, Trouble};
+use super::{FaultKind, History, Machine, Operation};
 
 /// The wall clock jump that expires committed offsets. Runs are shorter than even the minimum
 /// `offsets.retention.minutes`.
@@ -22,5 +22,5 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     history.set("offsets.retention.check.interval.ms", draw.between(100, 1_000));
     let of = Machine::Broker(draw.between(1, history.brokers as u64) as usize);
     let (at_ms, lasts_ms) = (draw.below(3_000), draw.between(200, 2_000));
-    add_fault(history, at_ms, lasts_ms, Trouble::Clock { of, ahead_ms: JUMP_MS });
+    add_fault(history, at_ms, lasts_ms, FaultKind::Clock { of, ahead_ms: JUMP_MS });
 }

@@ -5,8 +5,9 @@
 //! that is known to be difficult (`situations`).
 
 use super::{
-    Client, Family, Fault, History, Machine, Operation, Partition, Producer, Setting, Step, Topic,
-    Trouble, expirations, flushing, incidents, situations, storage, switches, upgrades, workloads,
+    Client, Family, Fault, FaultKind, History, Machine, Operation, Partition, Producer, Setting,
+    Step, Topic, expirations, flushing, incidents, situations, storage, switches, upgrades,
+    workloads,
 };
 use crate::kernel::Random;
 
@@ -249,8 +250,8 @@ impl Draw {
             let (at_ms, longest) = (self.below(latest_ms), *self.one_of(&[200, 1_000, 5_000]));
             let lasts_ms = self.between(50, longest);
             let kind = *self.one_of(&kinds);
-            let troubles = self.troubles(kind, &topics, controllers);
-            faults.extend(troubles.into_iter().map(|what| Fault { at_ms, lasts_ms, what }));
+            let fault_kinds = self.fault_kinds(kind, &topics, controllers);
+            faults.extend(fault_kinds.into_iter().map(|what| Fault { at_ms, lasts_ms, what }));
         }
         if controllers > 1 && self.one_in(2) {
             faults.extend(self.outage(controllers));
@@ -364,8 +365,8 @@ impl Draw {
         let numbers: Vec<usize> = (1..=controllers).collect();
         let count = self.between(controllers as u64 / 2 + 1, controllers as u64) as usize;
         let stop = |number| match power {
-            true => Trouble::PowerCut(Machine::Controller(number)),
-            false => Trouble::Kill(Machine::Controller(number)),
+            true => FaultKind::PowerCut(Machine::Controller(number)),
+            false => FaultKind::Kill(Machine::Controller(number)),
         };
         let stopped = self.some_of(&numbers, count).into_iter().map(stop);
         stopped
@@ -377,7 +378,7 @@ impl Draw {
             .collect()
     }
 
-    fn troubles(&mut self, kind: Kind, topics: &[Topic], controllers: usize) -> Vec<Trouble> {
+    fn fault_kinds(&mut self, kind: Kind, topics: &[Topic], controllers: usize) -> Vec<FaultKind> {
         let broker = Machine::Broker(self.between(1, BROKERS) as usize);
         let other = Machine::Broker(self.between(1, BROKERS) as usize);
         let controller = Machine::Controller(self.between(1, controllers as u64) as usize);
@@ -387,16 +388,16 @@ impl Draw {
             2 => ensemble,
             _ => broker,
         };
-        let trouble = match kind {
-            Kind::Kill => Trouble::Kill(server),
+        let fault = match kind {
+            Kind::Kill => FaultKind::Kill(server),
             Kind::KillAll => {
                 return (1..=BROKERS as usize)
-                    .map(|it| Trouble::Kill(Machine::Broker(it)))
+                    .map(|it| FaultKind::Kill(Machine::Broker(it)))
                     .collect();
             }
-            Kind::Terminate => Trouble::Terminate(server),
-            Kind::PowerCut => Trouble::PowerCut(server),
-            Kind::Freeze => Trouble::Freeze(server),
+            Kind::Terminate => FaultKind::Terminate(server),
+            Kind::PowerCut => FaultKind::PowerCut(server),
+            Kind::Freeze => FaultKind::Freeze(server),
             Kind::Cut => {
                 let to = if other == broker { Machine::Clients } else { other };
                 let (from, to) = match self.below(12) {
@@ -406,25 +407,25 @@ impl Draw {
                     _ => (broker, to),
                 };
                 match self.one_in(2) {
-                    true => Trouble::Cut { from, to },
-                    false => Trouble::Cut { from: to, to: from },
+                    true => FaultKind::Cut { from, to },
+                    false => FaultKind::Cut { from: to, to: from },
                 }
             }
-            Kind::Losses => Trouble::Losses { per_mille: self.between(1, 50) },
-            Kind::Delays => Trouble::Delays { up_to_ms: self.between(5, 100) },
+            Kind::Losses => FaultKind::Losses { per_mille: self.between(1, 50) },
+            Kind::Delays => FaultKind::Delays { up_to_ms: self.between(5, 100) },
             Kind::Clock => {
-                Trouble::Clock { of: server, ahead_ms: self.between(0, 600_000) as i64 - 300_000 }
+                FaultKind::Clock { of: server, ahead_ms: self.between(0, 600_000) as i64 - 300_000 }
             }
-            Kind::SlowDisk => Trouble::SlowDisk { of: broker, takes_ms: self.between(1, 100) },
-            Kind::BadDisk if self.one_in(2) => Trouble::BrokenDisk(broker),
-            Kind::BadDisk => Trouble::FullDisk { of: broker, room_bytes: self.below(20_000) },
+            Kind::SlowDisk => FaultKind::SlowDisk { of: broker, takes_ms: self.between(1, 100) },
+            Kind::BadDisk if self.one_in(2) => FaultKind::BrokenDisk(broker),
+            Kind::BadDisk => FaultKind::FullDisk { of: broker, room_bytes: self.below(20_000) },
             Kind::Damage => {
                 let topic = self.one_of(topics);
                 let index = self.below(topic.partitions as u64) as i32;
-                Trouble::Damage { of: Partition { topic: topic.name.clone(), index }, on: broker }
+                FaultKind::Damage { of: Partition { topic: topic.name.clone(), index }, on: broker }
             }
         };
-        vec![trouble]
+        vec![fault]
     }
 }
 

@@ -7,8 +7,8 @@
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Contents, Disks, History, Machine, Operation, OperatorFault, Partition, Producer, Setting,
-    Topic, Trouble,
+    Contents, Disks, FaultKind, History, Machine, Operation, OperatorFault, Partition, Producer,
+    Setting, Topic,
 };
 
 const TOPIC: &str = "o";
@@ -184,7 +184,7 @@ impl Incident<'_> {
                 self.history,
                 self.at_ms,
                 self.lasts_ms + 500,
-                Trouble::SwapAddresses(pair[0], pair[1]),
+                FaultKind::SwapAddresses(pair[0], pair[1]),
             );
         }
         for server in servers {
@@ -208,7 +208,7 @@ impl Incident<'_> {
                 self.history,
                 from_ms,
                 until_ms - from_ms,
-                Trouble::Kill(self.brokers[index]),
+                FaultKind::Kill(self.brokers[index]),
             );
         }
         self.restart_controllers();
@@ -261,11 +261,11 @@ impl Incident<'_> {
     }
 
     fn stop(&mut self, server: Machine, from_ms: u64, until_ms: u64) {
-        let stop = if self.draw.one_in(4) { Trouble::Terminate } else { Trouble::Kill };
+        let stop = if self.draw.one_in(4) { FaultKind::Terminate } else { FaultKind::Kill };
         add_fault(self.history, from_ms, until_ms - from_ms, stop(server));
     }
 
     fn fault(&mut self, at_ms: u64, lasts_ms: u64, fault: OperatorFault) {
-        add_fault(self.history, at_ms, lasts_ms, Trouble::Operator(fault));
+        add_fault(self.history, at_ms, lasts_ms, FaultKind::Operator(fault));
     }
 }

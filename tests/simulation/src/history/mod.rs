@@ -222,11 +222,11 @@ pub struct Fault {
     /// more simultaneous failures than the cluster must tolerate.
     pub at_ms: u64,
     pub lasts_ms: u64,
-    pub what: Trouble,
+    pub what: FaultKind,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Trouble {
+pub enum FaultKind {
     /// `kill -9`. The process restarts when the fault ends.
     Kill(Machine),
     /// A graceful shutdown with SIGTERM.
@@ -421,7 +421,7 @@ impl History {
 
     pub fn operator_faults(&self) -> impl Iterator<Item = OperatorFault> {
         self.faults.iter().filter_map(|fault| match fault.what {
-            Trouble::Operator(fault) => Some(fault),
+            FaultKind::Operator(fault) => Some(fault),
             _ => None,
         })
     }

@@ -6,7 +6,7 @@
 
 use super::generate::{Draw, KEYS, setting};
 use super::{
-    Client, Fault, History, Kind, Machine, Operation, Partition, Producer, Step, Topic, Trouble,
+    Client, Fault, FaultKind, History, Kind, Machine, Operation, Partition, Producer, Step, Topic,
 };
 
 type Situation = fn(&mut Draw, &mut History);
@@ -61,7 +61,7 @@ fn created_again(draw: &mut Draw, history: &mut History) {
         // killed before the next.
         history.set("replica.high.watermark.checkpoint.interval.ms", draw.between(800, 1_500));
         for broker in BROKERS {
-            let kill = Trouble::Kill(Machine::Broker(broker));
+            let kill = FaultKind::Kill(Machine::Broker(broker));
             add_fault(history, again_ms + draw.between(50, 300), 500, kill);
         }
     } else if hangs {
@@ -70,10 +70,10 @@ fn created_again(draw: &mut Draw, history: &mut History) {
         // clients contact first.
         let others = draw.some_of(&BROKERS[1..], 2);
         let (frozen, other) = (Machine::Broker(others[0]), Machine::Broker(others[1]));
-        add_fault(history, again_ms - 500, 1_500, Trouble::Freeze(frozen));
+        add_fault(history, again_ms - 500, 1_500, FaultKind::Freeze(frozen));
         match draw.one_in(2) {
-            true => add_fault(history, again_ms - 400, 1_500, Trouble::Freeze(other)),
-            false => add_fault(history, again_ms - 400, 2_500, Trouble::Kill(other)),
+            true => add_fault(history, again_ms - 400, 1_500, FaultKind::Freeze(other)),
+            false => add_fault(history, again_ms - 400, 2_500, FaultKind::Kill(other)),
         }
     }
     steps.extend([
@@ -101,7 +101,7 @@ fn alone_in_sync(draw: &mut Draw, history: &mut History) {
             history,
             at_ms + draw.below(300),
             lasts_ms,
-            Trouble::Kill(Machine::Broker(broker)),
+            FaultKind::Kill(Machine::Broker(broker)),
         );
     }
     let producer = *draw.one_of(&[Producer::Once, Producer::Idempotent]);
@@ -126,7 +126,7 @@ fn woken_from_rest(draw: &mut Draw, history: &mut History) {
     let steps = each(0).chain([wait(awake_ms)]).chain(each(50)).collect();
     add_client(history, Producer::Hasty, steps);
     let frozen = Machine::Broker(*draw.one_of(&BROKERS));
-    add_fault(history, awake_ms - 100, lag_ms - 500, Trouble::Freeze(frozen));
+    add_fault(history, awake_ms - 100, lag_ms - 500, FaultKind::Freeze(frozen));
 }
 
 /// A broker returns, and its replicas catch up before the controller can unfence it.
@@ -136,11 +136,11 @@ fn back_before_the_controller(draw: &mut Draw, history: &mut History) {
     let steps = (0..partitions).map(|it| step(produce(it, 1, 100, None), 3, 20));
     add_client(history, Producer::Once, steps.collect());
     let (at_ms, lasts_ms) = (draw.between(500, 5_000), draw.between(200, 600));
-    add_fault(history, at_ms, lasts_ms, Trouble::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
+    add_fault(history, at_ms, lasts_ms, FaultKind::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
     let back_ms = at_ms + lasts_ms + draw.between(8, 16);
     let frozen_ms = draw.between(1_000, 2_500);
     for controller in 1..=history.controllers {
-        add_fault(history, back_ms, frozen_ms, Trouble::Freeze(Machine::Controller(controller)));
+        add_fault(history, back_ms, frozen_ms, FaultKind::Freeze(Machine::Controller(controller)));
     }
 }
 
@@ -153,7 +153,7 @@ fn isolated_leader(draw: &mut Draw, history: &mut History) {
         history,
         at_ms,
         draw.between(9_000, 10_000),
-        Trouble::Isolate { of: isolated, from: Kind::Brokers },
+        FaultKind::Isolate { of: isolated, from: Kind::Brokers },
     );
     let each = (0..3).map(|it| step(produce(it, 1, 100, None), 1, 200));
     let steps = each.clone().chain([wait(at_ms + 1_000)]).chain(each.clone()).collect();
@@ -169,10 +169,10 @@ fn replaced_unheard(draw: &mut Draw, history: &mut History) {
     if draw.one_in(2) {
         // The followers return after the leader's session has expired.
         for (follower, later_ms) in brokers[1..].iter().zip([0, 100]) {
-            add_fault(history, at_ms + later_ms, 4_500, Trouble::Terminate(*follower));
+            add_fault(history, at_ms + later_ms, 4_500, FaultKind::Terminate(*follower));
         }
     }
-    let unheard = Trouble::Isolate { of: brokers[0], from: Kind::Controllers };
+    let unheard = FaultKind::Isolate { of: brokers[0], from: Kind::Controllers };
     add_fault(history, at_ms + 500, 11_000, unheard);
     let write = |times, pause_ms| step(produce(0, 1, 100, None), times, pause_ms);
     add_client(history, Producer::Hasty, vec![write(10, 20), wait(at_ms + 1_000), write(22, 500)]);
@@ -183,7 +183,7 @@ fn isolated_controller(draw: &mut Draw, history: &mut History) {
     history.controllers = 3;
     add_topic(draw, history, 1, &[]);
     let of = Machine::Controller(draw.between(1, 3) as usize);
-    let isolated = Trouble::Isolate { of, from: Kind::Brokers };
+    let isolated = FaultKind::Isolate { of, from: Kind::Brokers };
     add_fault(history, draw.between(500, 2_000), draw.between(9_000, 10_000), isolated);
     let steps = vec![step(produce(0, 1, 100, None), 5, 2_000)];
     add_client(history, Producer::Once, steps);
@@ -194,7 +194,7 @@ fn deaf_broker(draw: &mut Draw, history: &mut History) {
     history.controllers = 1;
     add_topic(draw, history, 1, &[]);
     let broker = Machine::Broker(*draw.one_of(&BROKERS));
-    let deaf = Trouble::Cut { from: Machine::Controller(1), to: broker };
+    let deaf = FaultKind::Cut { from: Machine::Controller(1), to: broker };
     add_fault(history, draw.between(500, 2_000), draw.between(9_000, 10_000), deaf);
     add_client(history, Producer::Once, vec![step(produce(0, 1, 100, None), 5, 2_000)]);
 }
@@ -212,7 +212,7 @@ fn members_and_clocks(draw: &mut Draw, history: &mut History) {
     let jump_ms = draw.between(7_000, 600_000) as i64;
     let ahead_ms = if draw.one_in(3) { -jump_ms } else { jump_ms };
     for broker in BROKERS {
-        let jump = Trouble::Clock { of: Machine::Broker(broker), ahead_ms };
+        let jump = FaultKind::Clock { of: Machine::Broker(broker), ahead_ms };
         add_fault(history, at_ms, lasts_ms, jump);
     }
 }
@@ -223,10 +223,10 @@ fn end_of_a_new_leader(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 1, &[]);
     let brokers = replicas(history);
     let at_ms = draw.between(100, 600);
-    add_fault(history, at_ms, 1_500, Trouble::Freeze(brokers[2]));
+    add_fault(history, at_ms, 1_500, FaultKind::Freeze(brokers[2]));
     // Kill the leader right after the freeze: one more fetch would tell the next leader the high
     // watermark.
-    add_fault(history, at_ms + draw.between(1, 5), 800, Trouble::Kill(brokers[0]));
+    add_fault(history, at_ms + draw.between(1, 5), 800, FaultKind::Kill(brokers[0]));
     let write = step(produce(0, 1, 10, None), 80, draw.between(3, 8));
     add_client(history, Producer::Once, vec![write]);
     let ask = step(Operation::End { of: partition(0) }, 150, draw.between(3, 6));
@@ -241,9 +241,9 @@ fn deleted_when_a_controller_dies(draw: &mut Draw, history: &mut History) {
     let at_ms = draw.between(500, 3_000);
     let controller = Machine::Controller(1);
     // Drop the controller's responses to broker 1, which clients contact first.
-    let unheard = Trouble::Cut { from: controller, to: Machine::Broker(1) };
+    let unheard = FaultKind::Cut { from: controller, to: Machine::Broker(1) };
     add_fault(history, at_ms - 20, 300, unheard);
-    add_fault(history, at_ms + draw.between(12, 40), 100, Trouble::PowerCut(controller));
+    add_fault(history, at_ms + draw.between(12, 40), 100, FaultKind::PowerCut(controller));
     let delete = vec![wait(at_ms), once(Operation::Delete { topic: TOPIC.into() })];
     add_client(history, Producer::Once, delete);
     let create = Operation::Create { topic: TOPIC.into() };
@@ -267,7 +267,7 @@ fn damaged_only_replica(draw: &mut Draw, history: &mut History) {
     ];
     add_client(history, Producer::Once, steps);
     let on = Machine::Broker(broker);
-    add_fault(history, draw.between(2_000, 3_000), 300, Trouble::Damage { of: partition(0), on });
+    add_fault(history, draw.between(2_000, 3_000), 300, FaultKind::Damage { of: partition(0), on });
 }
 
 /// The only replica of a partition is unreadable when its broker starts, and readable at the next
@@ -281,9 +281,9 @@ fn unreadable_only_replica(draw: &mut Draw, history: &mut History) {
     let steps = vec![write, wait(at_ms + 2_500), once(Operation::End { of: partition(0) })];
     add_client(history, Producer::Once, steps);
     let on = Machine::Broker(broker);
-    add_fault(history, at_ms, 200, Trouble::Kill(on));
-    add_fault(history, at_ms + 50, 800, Trouble::Unreadable { of: partition(0), on });
-    add_fault(history, at_ms + 1_500, 200, Trouble::Kill(on));
+    add_fault(history, at_ms, 200, FaultKind::Kill(on));
+    add_fault(history, at_ms + 50, 800, FaultKind::Unreadable { of: partition(0), on });
+    add_fault(history, at_ms + 1_500, 200, FaultKind::Kill(on));
 }
 
 /// A replica of a compacted partition loses records to a corrupt block, and fetches them again
@@ -301,7 +301,7 @@ fn compacted_after_damage(draw: &mut Draw, history: &mut History) {
     steps.push(step(produce(0, 10, 50, Some(KEYS as u32)), 10, 100));
     add_client(history, Producer::Idempotent, steps);
     let on = Machine::Broker(*draw.one_of(&BROKERS));
-    add_fault(history, draw.between(500, 2_500), 100, Trouble::Damage { of: partition(0), on });
+    add_fault(history, draw.between(500, 2_500), 100, FaultKind::Damage { of: partition(0), on });
 }
 
 /// A broker returns to many idle partitions. In each, it lags by more than fits into one fetch
@@ -318,7 +318,7 @@ fn backlog_of_many_partitions(draw: &mut Draw, history: &mut History) {
         Producer::Once,
         [wait(400)].into_iter().chain((0..partitions).map(write)).collect(),
     );
-    add_fault(history, 200, 1_500, Trouble::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
+    add_fault(history, 200, 1_500, FaultKind::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
 }
 
 /// Successive leaders die while a producer keeps writing, and retries some records on the next
@@ -329,7 +329,7 @@ fn leaders_die_in_turn(draw: &mut Draw, history: &mut History) {
     add_client(history, Producer::Idempotent, vec![write]);
     for (broker, turn) in replicas(history).into_iter().zip(0..) {
         let at_ms = 100 + turn * 500 + draw.below(300);
-        add_fault(history, at_ms, 200, Trouble::Kill(broker));
+        add_fault(history, at_ms, 200, FaultKind::Kill(broker));
     }
 }
 
@@ -353,7 +353,7 @@ pub(super) fn add_client(history: &mut History, producer: Producer, steps: Vec<S
     history.clients.push(Client { producer, steps });
 }
 
-pub(super) fn add_fault(history: &mut History, at_ms: u64, lasts_ms: u64, what: Trouble) {
+pub(super) fn add_fault(history: &mut History, at_ms: u64, lasts_ms: u64, what: FaultKind) {
     history.faults.push(Fault { at_ms, lasts_ms, what });
 }
 

@@ -6,8 +6,8 @@
 use super::generate::{Draw, setting};
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Activity, Contents, Disks, Family, History, Machine, Operation, OperatorFault, Partition,
-    Producer, Stream, Topic, TransactionalProducer, Trouble,
+    Activity, Contents, Disks, Family, FaultKind, History, Machine, Operation, OperatorFault,
+    Partition, Producer, Stream, Topic, TransactionalProducer,
 };
 
 /// Clients write for this long before each round of faults.
@@ -300,11 +300,11 @@ impl Generator<'_> {
     /// Adds faults that begin close together, after the cluster has recovered from the last round.
     fn add_round(&mut self, start_ms: u64, kinds: &[Kind], is_dense: bool) {
         if start_ms > 0 {
-            add_fault(&mut self.history, start_ms, 0, Trouble::Settle);
+            add_fault(&mut self.history, start_ms, 0, FaultKind::Settle);
         }
         if kinds.contains(&Kind::RestoredDisk) && (start_ms == 0 || self.draw.one_in(3)) {
             let at_ms = start_ms + self.draw.between(200, WARM_UP_MS);
-            add_fault(&mut self.history, at_ms, 0, Trouble::Operator(OperatorFault::Backup));
+            add_fault(&mut self.history, at_ms, 0, FaultKind::Operator(OperatorFault::Backup));
         }
         let window_ms = if is_dense { 400 } else { *self.draw.one_of(&[100, 1_000, 3_000]) };
         for _ in 0..self.draw.between(1, 4) + u64::from(is_dense) {
@@ -322,33 +322,40 @@ impl Generator<'_> {
         let number = if history.two_directories { draw.between(1, 2) as usize } else { 1 };
         let controller = Machine::Controller(draw.between(1, 3) as usize);
         let what = match kind {
-            Kind::Kill => Trouble::Kill(on),
+            Kind::Kill => FaultKind::Kill(on),
             Kind::CrashLoop => {
                 for _ in 0..draw.between(1, 3) {
                     let down_ms = draw.between(50, 400);
-                    add_fault(history, at_ms, down_ms, Trouble::Kill(on));
+                    add_fault(history, at_ms, down_ms, FaultKind::Kill(on));
                     at_ms += down_ms + draw.between(20, 400);
                 }
-                Trouble::Kill(on)
+                FaultKind::Kill(on)
             }
             Kind::Alternation | Kind::Stray => {
                 return self.add_alternation(of, replica, at_ms, lasts_ms, kind == Kind::Stray);
             }
             Kind::Absence => {
                 lasts_ms += draw.between(3_000, 7_000);
-                draw.one_of(&[Trouble::Kill, Trouble::Kill, Trouble::PowerCut, Trouble::Freeze])(on)
+                draw.one_of(&[
+                    FaultKind::Kill,
+                    FaultKind::Kill,
+                    FaultKind::PowerCut,
+                    FaultKind::Freeze,
+                ])(on)
             }
-            Kind::Terminate => Trouble::Terminate(on),
-            Kind::PowerCut => Trouble::PowerCut(on),
+            Kind::Terminate => FaultKind::Terminate(on),
+            Kind::PowerCut => FaultKind::PowerCut(on),
             // Cut the power within a few disk operations of the roll, before the rolled segment is
             // synced.
-            Kind::PowerCutDuring if self.family == Some(Family::Roll) => Trouble::PowerCutDuring {
-                activity: Activity::Roll,
-                changes: draw.below(4) as u32,
-                on,
-            },
+            Kind::PowerCutDuring if self.family == Some(Family::Roll) => {
+                FaultKind::PowerCutDuring {
+                    activity: Activity::Roll,
+                    changes: draw.below(4) as u32,
+                    on,
+                }
+            }
             Kind::PowerCutDuring if self.family == Some(Family::CrashPoint) && draw.one_in(2) => {
-                Trouble::PowerCutDuring {
+                FaultKind::PowerCutDuring {
                     activity: Activity::Compaction,
                     changes: draw.below(40) as u32,
                     on,
@@ -361,33 +368,33 @@ impl Generator<'_> {
                     (Activity::Compaction, 40),
                     (Activity::Move, 80),
                 ]);
-                Trouble::PowerCutDuring { activity, changes: draw.below(changes_max) as u32, on }
+                FaultKind::PowerCutDuring { activity, changes: draw.below(changes_max) as u32, on }
             }
-            Kind::Freeze => Trouble::Freeze(on),
+            Kind::Freeze => FaultKind::Freeze(on),
             Kind::Network => {
                 let other = Machine::Broker(draw.between(1, 5) as usize);
                 let other = if other == on || draw.one_in(3) { controller } else { other };
                 let faults = [
-                    Trouble::Cut { from: on, to: other },
-                    Trouble::Cut { from: other, to: on },
-                    Trouble::Losses { per_mille: draw.between(1, 50) },
-                    Trouble::Delays { up_to_ms: draw.between(5, 100) },
+                    FaultKind::Cut { from: on, to: other },
+                    FaultKind::Cut { from: other, to: on },
+                    FaultKind::Losses { per_mille: draw.between(1, 50) },
+                    FaultKind::Delays { up_to_ms: draw.between(5, 100) },
                 ];
                 draw.one_of(&faults).clone()
             }
             Kind::Clock => {
-                Trouble::Clock { of: on, ahead_ms: draw.below(600_000) as i64 - 300_000 }
+                FaultKind::Clock { of: on, ahead_ms: draw.below(600_000) as i64 - 300_000 }
             }
             Kind::Controller => {
-                let faults = [Trouble::Kill, Trouble::PowerCut, Trouble::Freeze];
+                let faults = [FaultKind::Kill, FaultKind::PowerCut, FaultKind::Freeze];
                 draw.one_of(&faults)(controller)
             }
             Kind::BadDisk => {
                 let faults = [
-                    Trouble::BrokenDisk(on),
-                    Trouble::FullDisk { of: on, room_bytes: draw.below(5_000) },
-                    Trouble::SlowDisk { of: on, takes_ms: draw.between(1, 50) },
-                    Trouble::Unreadable { of, on },
+                    FaultKind::BrokenDisk(on),
+                    FaultKind::FullDisk { of: on, room_bytes: draw.below(5_000) },
+                    FaultKind::SlowDisk { of: on, takes_ms: draw.between(1, 50) },
+                    FaultKind::Unreadable { of, on },
                 ];
                 draw.one_of(&faults).clone()
             }
@@ -396,29 +403,29 @@ impl Generator<'_> {
                     history.topic(&of.topic).map_or(Vec::new(), |it| it.replicas.clone());
                 for _ in 0..draw.below(6) {
                     let on = Machine::Broker(*draw.one_of(&replicas) as usize);
-                    add_fault(history, at_ms, 0, Trouble::Corrupt { of: of.clone(), on });
+                    add_fault(history, at_ms, 0, FaultKind::Corrupt { of: of.clone(), on });
                 }
                 lasts_ms = 0;
-                Trouble::Corrupt { of, on }
+                FaultKind::Corrupt { of, on }
             }
-            Kind::DiskSize => Trouble::DiskSize { number, on, free_percent: draw.below(60) },
+            Kind::DiskSize => FaultKind::DiskSize { number, on, free_percent: draw.below(60) },
             Kind::LostDirectory => {
                 lasts_ms += draw.below(5_000);
                 // Sometimes limit the remaining directory's space too: real disks are often over
                 // half full.
                 if draw.one_in(2) {
                     let free_percent = draw.between(5, 150);
-                    let size = Trouble::DiskSize { number: 3 - number, on, free_percent };
+                    let size = FaultKind::DiskSize { number: 3 - number, on, free_percent };
                     add_fault(history, at_ms, lasts_ms, size);
                 }
-                Trouble::Operator(match draw.one_in(2) {
+                FaultKind::Operator(match draw.one_in(2) {
                     true => OperatorFault::MissingDirectory { number, on },
                     false => OperatorFault::FailedDirectory { number, on },
                 })
             }
             Kind::LostDisk | Kind::RestoredDisk => {
                 let with = if kind == Kind::LostDisk { Contents::Empty } else { Contents::Backup };
-                Trouble::Operator(OperatorFault::Replace { disks: Disks::Of(on), with })
+                FaultKind::Operator(OperatorFault::Replace { disks: Disks::Of(on), with })
             }
         };
         add_fault(history, at_ms, lasts_ms, what);
@@ -434,7 +441,7 @@ impl Generator<'_> {
         moves: bool,
     ) {
         let Self { draw, history, .. } = self;
-        let kill = |broker: i32| Trouble::Kill(Machine::Broker(broker as usize));
+        let kill = |broker: i32| FaultKind::Kill(Machine::Broker(broker as usize));
         let replicas = history.topic(&of.topic).map_or(Vec::new(), |it| it.replicas_of(of.index));
         let (behind_ms, down_ms) = (draw.between(100, 800), 1_000 + lasts_ms);
         add_fault(history, at_ms, behind_ms, kill(survivor));

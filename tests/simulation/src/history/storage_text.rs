@@ -10,7 +10,7 @@ use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
 use super::text::Words;
-use super::{Activity, Machine, Stream, Trouble};
+use super::{Activity, FaultKind, Machine, Stream};
 
 impl Activity {
     pub const NAMES: [(Self, &'static str); 3] =
@@ -48,9 +48,9 @@ impl Words<'_> {
         })
     }
 
-    pub(super) fn power_cut_during(&mut self) -> Result<Trouble, String> {
+    pub(super) fn power_cut_during(&mut self) -> Result<FaultKind, String> {
         let (activity, changes) = (self.read()?, self.after("after")?);
-        Ok(Trouble::PowerCutDuring { activity, changes, on: self.after("on")? })
+        Ok(FaultKind::PowerCutDuring { activity, changes, on: self.after("on")? })
     }
 
     /// Parses `N on broker-N`: a log directory number and its broker.

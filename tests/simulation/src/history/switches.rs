@@ -3,7 +3,7 @@
 
 use super::generate::{Draw, setting};
 use super::{
-    Client, Fault, History, Kind, Machine, Operation, Partition, Producer, Step, Topic, Trouble,
+    Client, Fault, FaultKind, History, Kind, Machine, Operation, Partition, Producer, Step, Topic,
 };
 
 const TOPIC: &str = "w";
@@ -28,7 +28,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
             let soon_ms = *draw.one_of(&LASTS_MS);
             let at_ms = begins_ms + draw.below(soon_ms);
             let longest = *draw.one_of(&[100, 1_000, 4_000]);
-            let (lasts_ms, what) = (draw.between(20, longest), trouble(draw, history.controllers));
+            let (lasts_ms, what) =
+                (draw.between(20, longest), fault_kind(draw, history.controllers));
             history.faults.push(Fault { at_ms, lasts_ms, what });
         }
     }
@@ -63,25 +64,25 @@ fn step(operation: Operation, pause_ms: u64) -> Step {
 }
 
 /// A fault on a server involved in the switch, usually a controller.
-fn trouble(draw: &mut Draw, controllers: usize) -> Trouble {
+fn fault_kind(draw: &mut Draw, controllers: usize) -> FaultKind {
     let controller = Machine::Controller(draw.between(1, controllers as u64) as usize);
     let ensemble = Machine::Server(draw.between(1, 2) as usize);
     let broker = Machine::Broker(draw.between(1, 3) as usize);
     let at = *draw.one_of(&[controller, controller, controller, ensemble, broker]);
     match draw.below(6) {
-        0 => Trouble::Kill(at),
-        1 => Trouble::PowerCut(at),
-        2 => Trouble::Terminate(at),
-        3 => Trouble::Freeze(at),
-        4 => Trouble::Isolate {
+        0 => FaultKind::Kill(at),
+        1 => FaultKind::PowerCut(at),
+        2 => FaultKind::Terminate(at),
+        3 => FaultKind::Freeze(at),
+        4 => FaultKind::Isolate {
             of: controller,
             from: *draw.one_of(&[Kind::Brokers, Kind::Controllers]),
         },
         _ => {
             let to = if at == controller { ensemble } else { controller };
             match draw.one_in(2) {
-                true => Trouble::Cut { from: at, to },
-                false => Trouble::Cut { from: to, to: at },
+                true => FaultKind::Cut { from: at, to },
+                false => FaultKind::Cut { from: to, to: at },
             }
         }
     }

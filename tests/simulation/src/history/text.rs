@@ -16,8 +16,8 @@ use std::fmt::{self, Display, Formatter};
 use std::str::{FromStr, SplitWhitespace};
 
 use super::{
-    Client, Contents, Disks, Fault, History, Kind, Machine, Operation, OperatorFault, Partition,
-    Producer, Setting, Step, Topic, Trouble,
+    Client, Contents, Disks, Fault, FaultKind, History, Kind, Machine, Operation, OperatorFault,
+    Partition, Producer, Setting, Step, Topic,
 };
 
 const DEFAULT_BROKERS: usize = 3;
@@ -135,7 +135,7 @@ impl Display for Operation {
     }
 }
 
-impl Display for Trouble {
+impl Display for FaultKind {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill(place) => write!(f, "kill {place}"),
@@ -281,7 +281,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
         }
         "fault" => {
             let (at_ms, lasts_ms) = (words.after("at")?, words.after("lasts")?);
-            history.faults.push(Fault { at_ms, lasts_ms, what: words.trouble()? });
+            history.faults.push(Fault { at_ms, lasts_ms, what: words.fault_kind()? });
         }
         name => {
             let operation = words.operation(name)?;
@@ -390,34 +390,36 @@ impl<'a> Words<'a> {
         })
     }
 
-    fn trouble(&mut self) -> Result<Trouble, String> {
+    fn fault_kind(&mut self) -> Result<FaultKind, String> {
         Ok(match self.word()? {
-            "kill" => Trouble::Kill(self.read()?),
-            "terminate" => Trouble::Terminate(self.read()?),
-            "power-cut" => Trouble::PowerCut(self.read()?),
+            "kill" => FaultKind::Kill(self.read()?),
+            "terminate" => FaultKind::Terminate(self.read()?),
+            "power-cut" => FaultKind::PowerCut(self.read()?),
             "power-cut-during" => self.power_cut_during()?,
-            "corrupt" => Trouble::Corrupt { of: self.read()?, on: self.after("on")? },
+            "corrupt" => FaultKind::Corrupt { of: self.read()?, on: self.after("on")? },
             "disk-size" => {
                 let (number, on) = self.directory()?;
-                Trouble::DiskSize { number, on, free_percent: self.after("free-percent")? }
+                FaultKind::DiskSize { number, on, free_percent: self.after("free-percent")? }
             }
-            "settle" => Trouble::Settle,
-            "freeze" => Trouble::Freeze(self.read()?),
-            "cut" => Trouble::Cut { from: self.read()?, to: self.after("to")? },
-            "isolate" => Trouble::Isolate { of: self.read()?, from: self.after("from")? },
-            "losses" => Trouble::Losses { per_mille: self.read()? },
-            "delays" => Trouble::Delays { up_to_ms: self.read()? },
-            "delay-connections" => Trouble::DelayConnections(self.delayed_connections()?),
-            "clock" => Trouble::Clock { of: self.read()?, ahead_ms: self.after("ahead")? },
-            "full-disk" => Trouble::FullDisk { of: self.read()?, room_bytes: self.after("room")? },
-            "broken-disk" => Trouble::BrokenDisk(self.read()?),
-            "slow-disk" => Trouble::SlowDisk { of: self.read()?, takes_ms: self.after("takes")? },
-            "unreadable" => Trouble::Unreadable { of: self.read()?, on: self.after("on")? },
-            "damage" => Trouble::Damage { of: self.read()?, on: self.after("on")? },
-            "swap-addresses" => Trouble::SwapAddresses(self.read()?, self.after("and")?),
-            "upgrade" => Trouble::Upgrade(self.read()?),
-            "downgrade" => Trouble::Downgrade(self.read()?),
-            other => Trouble::Operator(self.operator_fault(other)?),
+            "settle" => FaultKind::Settle,
+            "freeze" => FaultKind::Freeze(self.read()?),
+            "cut" => FaultKind::Cut { from: self.read()?, to: self.after("to")? },
+            "isolate" => FaultKind::Isolate { of: self.read()?, from: self.after("from")? },
+            "losses" => FaultKind::Losses { per_mille: self.read()? },
+            "delays" => FaultKind::Delays { up_to_ms: self.read()? },
+            "delay-connections" => FaultKind::DelayConnections(self.delayed_connections()?),
+            "clock" => FaultKind::Clock { of: self.read()?, ahead_ms: self.after("ahead")? },
+            "full-disk" => {
+                FaultKind::FullDisk { of: self.read()?, room_bytes: self.after("room")? }
+            }
+            "broken-disk" => FaultKind::BrokenDisk(self.read()?),
+            "slow-disk" => FaultKind::SlowDisk { of: self.read()?, takes_ms: self.after("takes")? },
+            "unreadable" => FaultKind::Unreadable { of: self.read()?, on: self.after("on")? },
+            "damage" => FaultKind::Damage { of: self.read()?, on: self.after("on")? },
+            "swap-addresses" => FaultKind::SwapAddresses(self.read()?, self.after("and")?),
+            "upgrade" => FaultKind::Upgrade(self.read()?),
+            "downgrade" => FaultKind::Downgrade(self.read()?),
+            other => FaultKind::Operator(self.operator_fault(other)?),
         })
     }
 

@@ -3,7 +3,7 @@
 
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, step, wait};
-use super::{History, Machine, Operation, Producer, Trouble};
+use super::{FaultKind, History, Machine, Operation, Producer};
 
 /// Limits every server to an older feature level. Half of these clusters are never upgraded.
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
@@ -17,13 +17,13 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     let mut at_ms = draw.below(1_000);
     for server in draw.some_of(&servers, servers.len()) {
         at_ms += draw.between(100, 500);
-        add_fault(history, at_ms, draw.between(20, 300), Trouble::Upgrade(server));
+        add_fault(history, at_ms, draw.between(20, 300), FaultKind::Upgrade(server));
     }
     if draw.one_in(2) {
         let server = *draw.one_of(&servers);
         at_ms += draw.between(300, 600);
-        add_fault(history, at_ms, draw.between(20, 300), Trouble::Downgrade(server));
-        add_fault(history, at_ms + draw.between(500, 1_200), 50, Trouble::Upgrade(server));
+        add_fault(history, at_ms, draw.between(20, 300), FaultKind::Downgrade(server));
+        add_fault(history, at_ms + draw.between(500, 1_200), 50, FaultKind::Upgrade(server));
     }
     // Finalize repeatedly, starting early enough to race with the last server restart.
     let steps = vec![wait(at_ms + draw.below(400)), step(Operation::Finalize, 6, 250)];

@@ -6,8 +6,8 @@ use kafka::ApiKey;
 use super::generate::{Draw, setting};
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Consumer, DelayedConnections, History, Kind, Machine, Member, MemberKind, Operation, Partition,
-    Producer, REPLICA_SELECTOR, Setting, Step, Topic, TransactionalProducer, Trouble,
+    Consumer, DelayedConnections, FaultKind, History, Kind, Machine, Member, MemberKind, Operation,
+    Partition, Producer, REPLICA_SELECTOR, Setting, Step, Topic, TransactionalProducer,
 };
 
 /// The approximate running time of a transactional producer when no fault occurs.
@@ -54,9 +54,12 @@ fn transactions(draw: &mut Draw, history: &mut History) {
         0..3 => delay_request(draw, history, at_ms),
         3 => delay_marker(draw, history, at_ms / 2),
         4..7 => lose_log_end(draw, history, at_ms),
-        7 => {
-            add_fault(history, at_ms / 2, draw.between(500, 4_000), Trouble::Kill(any_broker(draw)))
-        }
+        7 => add_fault(
+            history,
+            at_ms / 2,
+            draw.between(500, 4_000),
+            FaultKind::Kill(any_broker(draw)),
+        ),
         _ => {}
     }
 }
@@ -141,7 +144,7 @@ fn delay_request(draw: &mut Draw, history: &mut History, at_ms: u64) {
         history,
         at_ms,
         draw.between(longest_ms * 3 / 4, longest_ms),
-        Trouble::DelayConnections(delayed),
+        FaultKind::DelayConnections(delayed),
     );
 }
 
@@ -154,9 +157,9 @@ fn delay_marker(draw: &mut Draw, history: &mut History, at_ms: u64) {
         responses: false,
         on: Some(brokers[0]),
     };
-    add_fault(history, at_ms, draw.between(1_000, 1_800), Trouble::DelayConnections(delayed));
-    add_fault(history, at_ms + 400, 50, Trouble::Kill(brokers[1]));
-    add_fault(history, at_ms + 700, 50, Trouble::Kill(brokers[2]));
+    add_fault(history, at_ms, draw.between(1_000, 1_800), FaultKind::DelayConnections(delayed));
+    add_fault(history, at_ms + 400, 50, FaultKind::Kill(brokers[1]));
+    add_fault(history, at_ms + 700, 50, FaultKind::Kill(brokers[2]));
 }
 
 /// A replica misses the end of a transaction, and the others compact several times before it
@@ -172,7 +175,7 @@ fn markers_compacted_during_outage(draw: &mut Draw, history: &mut History) {
     ];
     let outputs = add_topic(draw, history, "x", 2, settings);
     add_steady_producer(draw, history, "p", &outputs, 16, 200);
-    let kill = Trouble::Kill(any_broker(draw));
+    let kill = FaultKind::Kill(any_broker(draw));
     add_fault(history, draw.between(200, 600), draw.between(2_000, 3_000), kill);
 }
 
@@ -229,9 +232,9 @@ fn kill_stalled_leaders(
         let delayed =
             DelayedConnections { count, api: ApiKey::Fetch, responses: true, on: Some(leader) };
         let alive_ms = draw.between(200, 700);
-        add_fault(history, at_ms, alive_ms + 200, Trouble::DelayConnections(delayed));
+        add_fault(history, at_ms, alive_ms + 200, FaultKind::DelayConnections(delayed));
         at_ms += alive_ms;
-        add_fault(history, at_ms, draw.between(800, 1_200), Trouble::Kill(leader));
+        add_fault(history, at_ms, draw.between(800, 1_200), FaultKind::Kill(leader));
     }
 }
 
@@ -288,7 +291,7 @@ fn group(draw: &mut Draw, history: &mut History) {
                 history,
                 at_ms,
                 draw.between(1_000, 5_000),
-                Trouble::DelayConnections(delayed),
+                FaultKind::DelayConnections(delayed),
             );
         }
         _ => {}
@@ -309,7 +312,7 @@ fn follower_reads(draw: &mut Draw, history: &mut History) {
                 history,
                 at_ms,
                 11_000,
-                Trouble::Isolate { of: Machine::Broker(rack as usize), from },
+                FaultKind::Isolate { of: Machine::Broker(rack as usize), from },
             );
         }
         1 => lose_log_end(draw, history, at_ms),

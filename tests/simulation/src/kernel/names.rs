@@ -23,7 +23,7 @@ const CHANGES_MAX: usize = 1000;
 pub(super) struct Names {
     directories: BTreeMap<FileId, Directory>,
     /// Holds removed files while a power failure can still restore them.
-    attic: Option<PathBuf>,
+    trash: Option<PathBuf>,
     counter: u64,
 }
 
@@ -40,11 +40,11 @@ struct Directory {
 
 enum Change {
     Made(OsString),
-    Removed(OsString, InAttic),
-    Renamed { from: OsString, to: OsString, replaced: Option<InAttic> },
+    Removed(OsString, TrashPath),
+    Renamed { from: OsString, to: OsString, replaced: Option<TrashPath> },
 }
 
-type InAttic = PathBuf;
+type TrashPath = PathBuf;
 
 /// A name in a directory. The file need not exist.
 pub struct DirectoryEntry {
@@ -168,18 +168,18 @@ impl Names {
     }
 
     /// Moves a removed file to a holding directory, from which a power failure can restore it.
-    fn keep(&mut self, place: &DirectoryEntry) -> Result<InAttic, Errno> {
+    fn keep(&mut self, place: &DirectoryEntry) -> Result<TrashPath, Errno> {
         self.counter += 1;
         let name = self.counter.to_string();
-        let kept = self.attic().join(name);
+        let kept = self.trash().join(name);
         renameat(&place.directory, &place.name, CWD, &kept)?;
         Ok(kept)
     }
 
     /// The holding directory for removed files. It must be on the nodes' file system for renames to
     /// work.
-    fn attic(&mut self) -> &Path {
-        self.attic.get_or_insert_with(|| {
+    fn trash(&mut self) -> &Path {
+        self.trash.get_or_insert_with(|| {
             let path = crate::scratch::path_for_removed_files();
             std::fs::create_dir_all(&path).expect("a folder in memory");
             path
@@ -189,8 +189,8 @@ impl Names {
     /// Discards the saved directory changes and removed files at the end of a simulation run.
     pub(super) fn clear(&mut self) {
         self.directories.clear();
-        if let Some(attic) = self.attic.take() {
-            std::fs::remove_dir_all(attic).ok();
+        if let Some(trash) = self.trash.take() {
+            std::fs::remove_dir_all(trash).ok();
         }
     }
 }

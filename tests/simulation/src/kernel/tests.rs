@@ -326,8 +326,8 @@ fn a_kill_keeps_what_was_written_and_a_power_cut_what_was_synced() {
 
 #[test]
 fn destructors_of_a_killed_process_leave_no_trace() {
-    struct Farewell(PathBuf);
-    impl Drop for Farewell {
+    struct WriteOnDrop(PathBuf);
+    impl Drop for WriteOnDrop {
         fn drop(&mut self) {
             assert!(fs::write(self.0.join("new"), "farewell").is_err());
             assert!(fs::remove_file(self.0.join("old")).is_err());
@@ -336,9 +336,9 @@ fn destructors_of_a_killed_process_leave_no_trace() {
     let folder = Folder::new("destructors");
     fs::write(folder.0.join("old"), "kept").unwrap();
     let mut world = World::new(1, 1);
-    let farewell = Farewell(folder.0.clone());
+    let guard = WriteOnDrop(folder.0.clone());
     world.start(0, async move {
-        let _farewell = farewell;
+        let _guard = guard;
         pending().await
     });
     run_for(&mut world, SECOND);

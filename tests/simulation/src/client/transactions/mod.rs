@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::wire::Failure;
 use super::{Client, PAUSE};
-use crate::history::{Operation, TransactionalProducer, Trouble};
+use crate::history::{FaultKind, Operation, TransactionalProducer};
 use crate::judge::{LogId, Transaction, now};
 use crate::kernel::{MILLISECOND, Random, Time};
 
@@ -251,7 +251,7 @@ impl Producer<'_> {
             || history
                 .faults
                 .iter()
-                .any(|it| matches!(it.what, Trouble::Clock { .. } | Trouble::Operator(_)));
+                .any(|it| matches!(it.what, FaultKind::Clock { .. } | FaultKind::Operator(_)));
         if is_fenced(failure) && !is_explained {
             let what =
                 format!("transaction {} failed without a reason: {failure}", self.transaction);
