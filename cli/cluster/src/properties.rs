@@ -48,7 +48,7 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
         }
     }
     for (key, value) in cluster.security.iter().flat_map(|files| files.local_settings()) {
-        if applies(key, server.id.role) {
+        if needs_security_key(key, server.id.role) {
             self::set(&mut properties, key, &value);
         }
     }
@@ -102,6 +102,12 @@ pub(super) fn applies(key: &str, role: Role) -> bool {
         Scope::Controller => role == Role::Controller,
         Scope::Topic | Scope::Group | Scope::ClientMetrics => false,
     })
+}
+
+/// Whether a generated security setting belongs in this role's file. Brokers omit
+/// `ssl.client.auth`: their listeners use SASL, and only controllers ask for client certificates.
+pub(super) fn needs_security_key(key: &str, role: Role) -> bool {
+    applies(key, role) && !(key == "ssl.client.auth" && role == Role::Broker)
 }
 
 /// Validates the `--set` overrides by loading them with the server's properties file, as the server
@@ -189,6 +195,7 @@ pub(super) fn set(properties: &mut Properties, key: &str, value: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::secure::SecurityFiles;
     use crate::state::{Mode, ServerId};
 
     fn cluster(brokers: i32) -> ClusterState {
@@ -218,6 +225,19 @@ mod tests {
         assert!(text.contains("node.id=102\nlisteners=CONTROLLER://127.0.0.1:9194\n"), "{text}");
         let voters = "voters=101@127.0.0.1:9193,102@127.0.0.1:9194,103@127.0.0.1:9195\n";
         assert!(text.contains(voters), "{text}");
+    }
+
+    #[test]
+    fn only_secured_controllers_require_client_certificates() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut cluster = cluster(1);
+        cluster.security = Some(SecurityFiles::create_local(directory.path()).unwrap());
+        let client_auth = |id| {
+            let properties = of_server(cluster.server(id).unwrap(), &cluster, directory.path());
+            properties.into_iter().find(|(key, _)| key == "ssl.client.auth").map(|it| it.1)
+        };
+        assert_eq!(client_auth(ServerId::controller(101)).as_deref(), Some("required"));
+        assert_eq!(client_auth(ServerId::broker(1)), None);
     }
 
     #[test]

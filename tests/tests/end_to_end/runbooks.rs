@@ -450,8 +450,8 @@ fn locked_out() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS, "--secure"], |cluster| {
         // Like a broker from `janus deploy init`, broker 1 must not require client certificates.
         let config = path(cluster, "broker 1", "server.properties");
-        let text = fs::read_to_string(&config).unwrap().replace("ssl.client.auth=required\n", "");
-        fs::write(&config, &text).unwrap();
+        let text = fs::read_to_string(&config).unwrap();
+        assert!(!text.contains("ssl.client.auth"), "{text}");
         cluster.json("users delete admin --yes");
 
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::INSTALL_DIRECTORY;
 use super::description::{Deployment, FIRST_CONTROLLER_ID, Host};
 use crate::java::{FIND_ZOOKEEPER, LOGGING};
-use crate::properties::applies;
+use crate::properties::needs_security_key;
 use crate::secure::{DEDICATED_ENSEMBLE, server_settings};
 use crate::{Mode, Role};
 
@@ -138,10 +138,7 @@ impl Deployment {
             let map = "PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT";
             security.push(("listener.security.protocol.map", map.into()));
         }
-        // Omit `ssl.client.auth` for brokers, whose listeners use SASL. Only the controller's
-        // listener asks for client certificates.
-        let is_unused = |key| key == "ssl.client.auth" && role == Role::Broker;
-        security.retain(|(key, _)| applies(key, role) && !is_unused(*key));
+        security.retain(|(key, _)| needs_security_key(key, role));
         let security: String =
             security.iter().flat_map(|(key, value)| [*key, "=", value, "\n"]).collect();
         let (replicas, min_isr) = self.replication();
