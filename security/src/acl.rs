@@ -82,7 +82,7 @@ coded! {
 }
 
 impl ResourceType {
-    /// The operations that apply to this type.
+    /// The ACL operations that are valid for this resource type.
     pub fn operations(self) -> &'static [Operation] {
         use Operation::*;
         match self {
@@ -144,7 +144,7 @@ pub struct AclEntry {
     pub permission: Permission,
 }
 
-/// A complete ACL.
+/// An ACL entry together with the resource pattern that it applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclBinding {
     pub pattern: ResourcePattern,

@@ -125,8 +125,9 @@ fn literals<'a>(names: &'a ByName, name: &str) -> impl Iterator<Item = Named<'a>
     names.get_key_value(name).into_iter().chain(wildcard)
 }
 
-/// The keys that are prefixes of `name`, longest first. After a key that is not a prefix, the
-/// search skips ahead to the common prefix of that key and `name`: no longer match can remain.
+/// The ACL resource names that are prefixes of `name`, longest first. On reaching a key that is not
+/// a prefix, the search jumps to the common prefix of that key and `name`, since every remaining
+/// match is at most that long.
 fn prefixes<'a>(names: &'a ByName, name: &'a str) -> impl Iterator<Item = Named<'a>> {
     let mut bound = Some(name.len());
     std::iter::from_fn(move || {

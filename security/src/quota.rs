@@ -192,8 +192,8 @@ impl From<Rate> for String {
     }
 }
 
-/// The most specific quota of a client, and the entity whose clients share it. A default is not shared: each user or
-/// client id gets the whole rate.
+/// Returns the most specific quota that applies to a client, and the entity to charge its usage to.
+/// Under a default quota, each user or client id gets the whole rate.
 pub fn resolve_quota(
     quotas: &Quotas,
     key: QuotaKey,

@@ -33,7 +33,7 @@ impl ScramMechanism {
         Self::ALL.into_iter().find(|it| it.name() == name)
     }
 
-    /// The code in the Kafka protocol.
+    /// The SCRAM mechanism's numeric code in the Kafka protocol.
     pub fn code(self) -> i8 {
         match self {
             Self::Sha256 => 1,

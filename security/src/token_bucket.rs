@@ -1,4 +1,5 @@
-//! Token buckets that can go into debt: work is admitted first, and the client then waits until it is paid for.
+//! Token buckets for quotas. A request may overdraw its bucket, and the client is then throttled
+//! until the deficit has been refilled.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -20,7 +21,7 @@ pub struct Limit {
     pub burst: Duration,
     /// The maximum throttle time. Usage that would throttle a client for longer is dropped.
     pub debt_max: Duration,
-    /// How long usage counts toward throttling, if that time is limited.
+    /// The sliding window after which a client's usage no longer counts toward its quota, if any.
     pub retention: Option<Duration>,
 }
 
@@ -45,10 +46,10 @@ impl Limit {
 #[derive(Debug)]
 struct Bucket {
     limit: Limit,
-    /// The tokens that are missing from a full bucket.
+    /// The tokens that were consumed and have not been refilled yet.
     used: f64,
     updated: Duration,
-    /// The usage within the retention time: when each sample began, and its tokens.
+    /// The usage in the quota's sliding window, as the start time and tokens used of each interval.
     samples: VecDeque<(Duration, f64)>,
 }
 

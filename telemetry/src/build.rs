@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 
 use crate::{Kind, Page};
 
-/// Writes the build, the highest supported level of each feature, and its finalized level where the server knows it.
+/// Writes metrics for the server's build, each feature's highest supported level, and each
+/// feature's finalized level if known.
 pub fn write_build(
     page: &mut Page,
     build: &str,

@@ -36,7 +36,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// The newest failover steps, oldest first.
+/// Builds the `/events` response: a JSON list of the most recent failover events, oldest first.
 pub(crate) fn summary(page: &Page) -> Value {
     let mut steps = Vec::new();
     for entry in &page.events {

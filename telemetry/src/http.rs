@@ -55,7 +55,8 @@ pub trait Observed: Send + Sync + 'static {
     /// the outage of anything that is not replicated.
     fn can_stop(&self, allow_downtime: bool) -> Check;
 
-    /// The current offsets of a bounded number of this server's replicas of a topic. Never blocks.
+    /// Returns the current offsets of this server's replicas of a topic, for `/recorder`. The
+    /// number of replicas is capped. Never blocks.
     fn sample(&self, _topic: &str) -> Vec<ReplicaSample> {
         Vec::new()
     }
@@ -77,7 +78,7 @@ pub struct Endpoint {
     pub extra_metrics: Measure,
 }
 
-/// Serves until the task is dropped.
+/// Serves metrics and health checks over HTTP until the task is dropped.
 pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
     let Endpoint { listener, tls, extra_metrics } = endpoint;
     let capacity =
@@ -106,7 +107,8 @@ pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
     }
 }
 
-/// Serves one HTTP request. The connection can be evicted unless it holds a permit of `pages`.
+/// Serves one HTTP request. A new connection may evict this one, except while it serves a large or
+/// slow response, for which it holds a permit of the `pages` semaphore.
 async fn exchange(
     socket: TcpStream,
     slot: Handshake,

@@ -12,7 +12,7 @@ static CURRENT: OnceLock<Mutex<LogLevels>> = OnceLock::new();
 pub struct LogLevels {
     initial: BTreeMap<String, LevelFilter>,
     current: BTreeMap<String, LevelFilter>,
-    /// The directives of `RUST_LOG` that select spans or fields.
+    /// The `RUST_LOG` directives that filter by tracing span or field instead of only by module.
     others: Vec<String>,
     handle: reload::Handle<EnvFilter, Registry>,
 }

@@ -10,7 +10,7 @@ const LINES_PER_WINDOW: u64 = 10;
 /// Logs at most ten warnings in ten seconds. The first one after that reports how many were dropped.
 #[derive(Debug, Default)]
 pub struct LogLimit {
-    /// When the window began, and the number of warnings since.
+    /// The start of the current rate limit window, and the number of warnings in it.
     window: Mutex<Option<(Instant, u64)>>,
 }
 

@@ -9,9 +9,9 @@ pub enum Kind {
     Counter,
     /// A current value, which can go up or down.
     Gauge,
-    /// Quantiles, a sum and a count.
+    /// A metric with quantile, `_sum` and `_count` samples.
     Summary,
-    /// Buckets, a sum and a count.
+    /// A metric with `_bucket`, `_sum` and `_count` samples.
     Histogram,
 }
 

@@ -19,8 +19,8 @@ impl<T: Clone> Recent<T> {
         Self(Mutex::new([now.clone(), now]))
     }
 
-    /// Returns a reading that is one to two minutes old, or else the first one. Stores the current
-    /// `value` if a new reading is due.
+    /// Returns the metric's value from one to two minutes ago (or its initial value), with the time
+    /// of that reading. Also stores the current `value`, at most once a minute.
     pub fn earlier(&self, now: Instant, value: &T) -> (Instant, T) {
         let mut readings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let earlier = readings[0].clone();

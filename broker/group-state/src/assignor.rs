@@ -21,7 +21,8 @@ pub enum Assignor {
     Range,
 }
 
-/// The input of an assignor. It shares the large sets with the group, so it is cheap to build.
+/// The input of an assignor: a group's members and subscribed topics. It is cheap to build, because
+/// it shares the large sets with the group instead of copying them.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct GroupSpec {
     /// The subscribed topics that exist.

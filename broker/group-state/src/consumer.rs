@@ -56,8 +56,8 @@ pub(crate) struct ConsumerGroup {
     refreshes: BTreeMap<Name, Refresh>,
     /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
     member_removed_ms: Option<i64>,
-    /// For each member id, the last member epoch in which that member owned partitions of a deleted
-    /// topic. A member has an entry only if it revoked those partitions on this coordinator.
+    /// By member id, the last member epoch in which the member owned partitions of a deleted topic.
+    /// Used to reject late offset commits for that topic. Not persisted, so a failover loses it.
     deleted_topic_epochs: BTreeMap<Name, i32>,
 }
 

@@ -41,8 +41,8 @@ pub(crate) enum Outcome {
     /// The write stores the leader's assignment. Once it is replicated, the group becomes Stable,
     /// provided that the group is still in CompletingRebalance for this generation.
     Assigned { group_id: Name, generation_id: i32, assignments: BTreeMap<Name, Bytes> },
-    /// A static member rejoined without a rebalance. It gets its JoinGroup response, or the member
-    /// that it replaced is restored.
+    /// The write stores the new member id of a static member that rejoined without a rebalance. On
+    /// success the member gets its JoinGroup response; on failure the old member is restored.
     Replaced(Replacement),
     /// The write stores changes to the named consumer group. They are undone if it fails.
     ConsumerGroup(Name),
@@ -71,7 +71,7 @@ pub(crate) struct Context {
     /// Wall-clock time, used for timestamps that are stored in records or compared with them.
     pub(crate) wall_ms: i64,
     pub(crate) timers: Timers,
-    /// Incremented when topics, configurations or ACLs may have changed.
+    /// A counter that is incremented whenever topics, configurations or ACLs may have changed.
     pub(crate) metadata_version: u64,
     pub(crate) jobs_running: usize,
     last_job_id: JobId,
@@ -163,8 +163,8 @@ impl Context {
     pub(crate) fn expire_write(&mut self, id: WriteId) -> InFlight {
         let Some(write) = self.writes.get_mut(&id) else { return InFlight::default() };
         let outcome = match &write.outcome {
-            // Keep a copy of this outcome: a consumer group must learn both of the timeout and of
-            // whether the write finally succeeds.
+            // Clone the outcome instead of taking it, because a consumer group is notified twice:
+            // of this timeout, and later of the write's final result.
             Some(Outcome::ConsumerGroup(id)) => Some(Outcome::ConsumerGroup(id.clone())),
             _ => write.outcome.take(),
         };

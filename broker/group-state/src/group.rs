@@ -342,7 +342,8 @@ impl Group {
         }
     }
 
-    /// Starts a group that was loaded, downgraded or suspended.
+    /// Restarts the members' session timers and any unfinished rebalance. Called after the group is
+    /// loaded or downgraded to classic, or after its deletion or upgrade fails.
     pub(crate) fn resume(&mut self, context: &mut Context) {
         for member_id in self.members.keys() {
             self.renew_session(context, member_id);

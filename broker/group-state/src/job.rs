@@ -41,8 +41,8 @@ impl Job {
                 Output::Assigned { epoch, targets: assignor.assign(&spec) }
             }
             Input::Resolve { pattern, search } => {
-                // Compiling can fail although requests are validated: a log that Kafka wrote can
-                // hold a pattern that exceeds the limits.
+                // Log a pattern that fails to compile. Requests are validated, but a record that
+                // Kafka wrote can hold a pattern that exceeds Janus's limits.
                 let compiled = TopicPattern::compile(&pattern).inspect_err(|error| {
                     let error = error.to_string();
                     tracing::warn!(group = &*group_id, error, "cannot refresh a subscription");

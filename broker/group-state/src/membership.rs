@@ -232,7 +232,8 @@ impl Group {
             return context.reply(token, Reply::Sync(Ok(synced)));
         }
         self.park_sync(context, &sync.member_id, token);
-        // If the leader retries while its assignment is being written, it waits for that write.
+        // Write the group leader's assignment only once. A retried SyncGroup waits for the write
+        // that is already in flight.
         if self.is_leader(&sync.member_id) && !self.is_assigning {
             self.assign(context, sync.assignments);
         }

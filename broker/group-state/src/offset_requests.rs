@@ -43,8 +43,8 @@ impl Coordinator {
         let mut keys = Vec::new();
         let mut results = Vec::with_capacity(commit.topics.len());
         for topic in &commit.topics {
-            // The topic may have been deleted and recreated since the request arrived. This offset
-            // must not overwrite an offset of the new topic.
+            // Compare topic ids, so that a commit for a topic that was deleted and recreated since
+            // the request arrived cannot overwrite an offset of the new topic.
             let topic_exists = moment
                 .cluster
                 .topic(&topic.topic)
@@ -152,8 +152,8 @@ impl Coordinator {
 
     fn check_metadata(&self, partition: &CommitPartition) -> Result<(), GroupError> {
         let bytes_max = self.context.config.offset_metadata_max_bytes;
-        // A string never has more UTF-16 code units than UTF-8 bytes, so the byte length is checked
-        // first. A record can store at most 32767 bytes of metadata.
+        // Kafka's limit counts UTF-16 code units. Count them only if the byte length, which is
+        // never smaller, exceeds the limit. Also enforce the record format's limit of 32767 bytes.
         let length = partition.metadata.len();
         let is_too_large =
             length > bytes_max && partition.metadata.encode_utf16().count() > bytes_max;

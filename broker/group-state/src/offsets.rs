@@ -59,7 +59,8 @@ pub(crate) struct Offsets {
     committed: OffsetMap<CommittedOffset>,
     staged: OffsetMap<Staged>,
     pending: OffsetMap<Vec<Pending>>,
-    /// The keys of the replicated records of each open transaction, by producer id.
+    /// By producer id, the group and partition of each replicated offset commit in the producer's
+    /// open transaction.
     transactions: BTreeMap<i64, BTreeSet<OffsetKey>>,
     count: usize,
 }
@@ -143,7 +144,7 @@ impl Offsets {
     }
 
     /// A group's offset commits for one partition: those pending in open transactions, and the
-    /// latest other one, replicated or not.
+    /// latest commit outside an open transaction, replicated or not.
     pub(crate) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &CommittedOffset> {
         let OffsetKey { group_id, topic, partition } = key;
         let pending = self.pending.get(group_id, topic, *partition).into_iter().flatten();

@@ -105,8 +105,8 @@ impl Group {
         if self.members.is_empty() {
             self.enter(context, State::Empty);
             info!(group = &*self.id, generation = self.generation_id, "the group is now empty");
-            // No response depends on this write. If it is lost, the next load restores the members
-            // of the previous generation, and their sessions expire.
+            // Persist the empty group without waiting for the write. If the write is lost, the next
+            // coordinator loads the previous generation's members, and their sessions expire.
             let record = records::group_metadata(self, &BTreeMap::new());
             context.write(vec![record], InFlight::default());
         } else {

@@ -216,16 +216,16 @@ pub enum GroupError {
     /// The group does not exist.
     #[error("the group does not exist")]
     GroupIdNotFound,
-    /// The group's members must be stopped first.
+    /// The group still has members, which must be stopped before this operation.
     #[error("the group still has members")]
     NonEmptyGroup,
-    /// The group's consumers of this topic must be stopped first.
+    /// The offsets cannot be deleted, because the group is still subscribed to the topic.
     #[error("a consumer of the group is subscribed to the topic")]
     GroupSubscribedToTopic,
     /// The topic was deleted or recreated. The client should refresh its metadata.
     #[error("the topic does not exist any more")]
     UnknownTopic,
-    /// The client must commit less metadata.
+    /// The metadata string of an offset commit exceeds `offset.metadata.max.bytes`.
     #[error("the metadata of an offset is too large")]
     OffsetMetadataTooLarge,
     /// The request is too large to be persisted.

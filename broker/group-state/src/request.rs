@@ -114,7 +114,7 @@ impl Join {
         format!("{prefix}-{}", self.new_member_uuid).into()
     }
 
-    /// Whether an empty classic group would accept this request.
+    /// Validates this JoinGroup as that of the first member of an empty classic group.
     pub(crate) fn check_first_member(&self) -> Result<(), GroupError> {
         if !self.member_id.is_empty() {
             Err(GroupError::UnknownMemberId)
@@ -355,7 +355,7 @@ impl Request {
             // Count a heartbeat as a write only if it joins the group. Existing members must keep
             // their sessions, and their group has at most one write in flight anyway.
             Self::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch == JOIN_EPOCH,
-            // LeaveGroup frees resources, so the limit on writes in flight never rejects it.
+            // LeaveGroup frees resources, so exempt it from the limit on writes in flight.
             Self::Leave(_)
             | Self::Heartbeat(_)
             | Self::FetchOffsets(_)

@@ -289,7 +289,7 @@ pub fn list_groups_response(groups: &[ListedGroup]) -> ListGroupsResponse {
     ListGroupsResponse { groups: groups.collect(), ..Default::default() }
 }
 
-/// The error message for a group. Tools match on these texts.
+/// Returns a group's error message for a response. Keep the wording, because tools match on it.
 fn error_message(group_id: &Name, error: GroupError) -> Str {
     // Truncate the id, which alone can reach the protocol's maximum string length.
     let group_id = &group_id[..group_id.floor_char_boundary(1_000)];

@@ -177,7 +177,7 @@ impl AbortIndex {
         self.recent.iter().copied().filter(move |entry| entry.overlaps(offsets))
     }
 
-    /// Whether [`Self::find_in_file`] has anything to read.
+    /// Whether finding the aborted transactions in `offsets` requires reading the index file.
     pub(crate) fn needs_file(&self, offsets: &Range<i64>) -> bool {
         self.blocks_in(offsets).next().is_some()
     }

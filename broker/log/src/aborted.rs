@@ -63,7 +63,8 @@ impl Log {
         self.plan_aborts(from..end_offset, |_, file| PlannedFile::Open(file))
     }
 
-    /// Plans and executes a lookup, for callers that hold no contended lock.
+    /// Returns the aborted transactions in an offset range. It may read from disk, so do not call
+    /// it under a contended lock.
     pub fn aborted_transactions(
         &self,
         offsets: Range<i64>,

@@ -75,8 +75,8 @@ pub fn write<'a>(
     disk::write_atomically(&log_directory.join(name), format!("0\n{count}\n{lines}").as_bytes())
 }
 
-/// The ids of all log directories of the broker when it last used this one; `None` if they are
-/// unknown.
+/// Reads the ids of all the broker's log directories, as last recorded in `log_directory`. `None`
+/// if the file is missing or unreadable.
 pub fn read_log_dirs(log_directory: &Path) -> Option<Vec<Uuid>> {
     let lines = read_lines(&log_directory.join(LOG_DIRS)).ok().filter(|it| !it.is_empty())?;
     lines.iter().map(|fields| fields.first()?.parse().ok()).collect()

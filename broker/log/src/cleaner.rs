@@ -282,7 +282,8 @@ impl Log {
                 return Err(error);
             }
         };
-        // If a rename fails, the files no longer match `segments`, and the log must be reopened.
+        // Mark the log as failed until all renames succeed. After a failed rename the files no
+        // longer match `segments`, and the log must be reopened.
         self.has_failed = true;
         let delete_at_ms = self.unlink_time_ms();
         let extent = match reason {
@@ -316,7 +317,8 @@ impl Log {
         Ok(end_offset)
     }
 
-    /// The indexes of consecutive segments, or `None` if any of them has left the log.
+    /// Returns the positions in `self.segments` of the consecutive segments with these file ids, or
+    /// `None` if any of them has been deleted or replaced.
     fn range_of(&self, sources: &[FileId]) -> Option<Range<usize>> {
         let source = sources.first()?;
         let first = self.segments.iter().position(|segment| segment.file_id() == *source)?;

@@ -83,7 +83,8 @@ impl LogConfig {
 
     /// The maximum decompressed size of one batch.
     pub(crate) fn inflated_bytes_max(&self) -> usize {
-        // Allow for text, which compresses tenfold or more, but not for decompression bombs.
+        // Allow 64 times `max.message.bytes`: enough for text, which compresses tenfold or more,
+        // but not for a decompression bomb.
         (self.max_message_bytes as usize).saturating_mul(64).max(64 << 20)
     }
 

@@ -156,7 +156,8 @@ impl Listing {
         unreadable.filter_map(|entry| parse_name(&entry.name, "log")).min()
     }
 
-    /// The offset up to which the log directory's checkpoints are valid, if a truncation set one.
+    /// Reads the `truncated-recovery-point` file, if a truncation wrote one. Its offset caps the
+    /// log's checkpointed recovery point and cleaner offset.
     pub(crate) fn checkpoint_limit(&self, directory: &Path) -> Result<Option<i64>, LogError> {
         Ok(self.offset(directory, CHECKPOINT_LIMIT)?)
     }
@@ -297,8 +298,8 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
     Ok(())
 }
 
-/// The offset after the last intact batch. A repair replaces one corrupt range of a segment, and
-/// may leave others.
+/// Returns the offset after the last intact batch in a segment file. Skips corrupt bytes, because
+/// even a repaired segment may have other corrupt ranges.
 fn end_of_file(path: &Path, base_offset: i64) -> Result<i64, LogError> {
     let file = Arc::new(DiskFile::open(path)?);
     let size = size_of(path, file.len()?)?;
@@ -365,8 +366,8 @@ fn read_topic_id(path: &Path) -> Result<Option<Uuid>, LogError> {
     topic_id.map(Some).ok_or_else(|| unreadable("topic_id is not a UUID in base64url"))
 }
 
-/// Whether `partition.metadata` is what an interrupted write of this topic id leaves: a prefix,
-/// perhaps padded with zeros.
+/// Whether `partition.metadata` was left incomplete by a crash while `topic_id` was being written:
+/// it holds a prefix of the expected contents, perhaps padded with zeros.
 pub fn has_torn_topic_id(directory: &Path, topic_id: Uuid) -> bool {
     let Ok(Some(bytes)) = disk::read_small(&directory.join(METADATA)) else { return false };
     metadata_text(topic_id).starts_with(String::from_utf8_lossy(&bytes).trim_end_matches('\0'))

@@ -225,7 +225,7 @@ impl DiskFile {
                 }
             }
         }
-        // The read may have filled spare capacity beyond `len`.
+        // Trim the buffer, because the read may have filled spare capacity beyond `len`.
         buffer.truncate(len);
         Ok(buffer.into())
     }

@@ -15,7 +15,8 @@ pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 /// The size of a checkpoint file without epochs: two lines, the version `0` and the count `0`.
 pub(crate) const EMPTY_FILE_BYTES: u64 = 4;
 
-/// No epoch, and no offset for it (`UNDEFINED_EPOCH`, `UNDEFINED_EPOCH_OFFSET`).
+/// The leader epoch and end offset returned for an unknown epoch (Kafka's `UNDEFINED_EPOCH` and
+/// `UNDEFINED_EPOCH_OFFSET`).
 pub(crate) const UNDEFINED: (i32, i64) = (-1, -1);
 
 /// The first offset of a leader epoch.

@@ -76,7 +76,7 @@ impl HighWatermarks {
         Ok(Self { path, boot_id, existed, file: None, entries, free })
     }
 
-    /// Whether the file had a high watermark above 0 for this replica when it was read.
+    /// Whether this replica's stored high watermark was above 0 when the file was loaded.
     pub fn had_records(&self, key: Key) -> bool {
         self.entries.get(&key).is_some_and(|entry| entry.offset > 0)
     }
@@ -88,13 +88,14 @@ impl HighWatermarks {
         Some(Committed { offset: entry.offset, epoch: entry.epoch })
     }
 
-    /// The recorded high watermark of a log that is not open, provided that it was recorded with
-    /// `last_epoch`, the leader epoch of the log's last record.
+    /// Returns the stored high watermark of a closed log. `None` unless the leader epoch stored
+    /// with it equals `last_epoch`, the epoch of the log's last record.
     pub fn of_closed(&self, key: Key, last_epoch: Option<i32>) -> Option<i64> {
         self.entries.get(&key).filter(|it| Some(it.epoch) == last_epoch).map(|it| it.offset)
     }
 
-    /// The high watermark of a log that was just opened, given the one in Kafka's checkpoint file.
+    /// Computes the initial high watermark of a newly opened log from its entry in this file and
+    /// from `checkpointed`, its entry in Kafka's `replication-offset-checkpoint`.
     pub fn recover(&self, key: Key, log: &Log, checkpointed: i64) -> i64 {
         if !self.existed {
             return checkpointed;
@@ -148,7 +149,7 @@ impl HighWatermarks {
     }
 }
 
-/// Where one replica records its high watermark.
+/// One replica's slot in the high watermark file of its log directory.
 #[derive(Debug)]
 pub struct HighWatermarkSlot {
     file: Arc<DiskFile>,

@@ -7,7 +7,8 @@ use records::LegacyHeader;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::shared::segment_path;
 
-/// Kafka's default `socket.request.max.bytes`. A larger size field is treated as corruption.
+/// The largest plausible v0 or v1 message: Kafka's default `socket.request.max.bytes`. A larger
+/// size field is treated as corruption.
 const MESSAGE_BYTES_MAX: usize = 100 << 20;
 
 /// A segment with an intact message in message format v0 or v1.

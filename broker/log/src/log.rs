@@ -27,7 +27,7 @@ pub struct Log {
     pub(crate) home: Home,
     pub(crate) config: LogConfig,
     pub(crate) topic_id: Option<Uuid>,
-    /// Sorted by base offset, never empty; the last one is the active one.
+    /// The log's segments, sorted by base offset. Never empty; the last is the active segment.
     pub(crate) segments: Vec<Segment>,
     pub(crate) log_start_offset: i64,
     pub(crate) log_end_offset: i64,
@@ -49,7 +49,8 @@ pub struct Log {
     /// The leader epoch checkpoint has not been synced since it last changed.
     pub(crate) epochs_unsynced: bool,
     pub(crate) producers: Producers,
-    /// A truncation has failed, so `producers` and the transaction index may not match the batches.
+    /// Whether a failed truncation may have left the producer state and the transaction index
+    /// inconsistent with the log.
     pub(crate) producers_are_stale: bool,
     pub(crate) verifications: Verifications,
     /// Offset of the newest producer snapshot; -1: there is none.
@@ -199,7 +200,7 @@ impl Log {
             || self.compaction.offsets() != CompactionOffsets::default()
     }
 
-    /// The index of the segment that contains `offset`, or of the first one.
+    /// The index of the segment that contains `offset`, or 0 if `offset` precedes all segments.
     pub(crate) fn segment_index(&self, offset: i64) -> usize {
         self.segments.partition_point(|it| it.base_offset <= offset).saturating_sub(1)
     }
@@ -615,7 +616,8 @@ mod tests {
 
     #[test]
     fn an_idle_log_is_small() {
-        // In addition, a log allocates its directory path, its segment list and an empty tail.
+        // Count only the structs. A log also has small heap allocations, such as its directory path
+        // and its segment list.
         let bytes = size_of::<Log>() + size_of::<Segment>() + size_of::<Tail>();
         assert!(bytes < 1024, "{bytes} bytes");
     }

@@ -30,8 +30,8 @@ use crate::segment::{Home, ScanError, Segment};
 use crate::shared::Shared;
 use crate::verification::Verifications;
 
-/// The inputs for opening a log: its entries in the log directory's checkpoints, and how much the
-/// cluster depends on it.
+/// The inputs for opening a log: its checkpointed offsets, and whether other replicas can replace
+/// its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
     /// The checkpointed recovery point; 0 if the checkpoint has no entry for the log.
@@ -68,7 +68,8 @@ impl Recovery {
     }
 }
 
-/// How much the cluster depends on a log's records, which decides how missing ones are handled.
+/// Whether other replicas can replace a log's records, which decides how recovery handles missing
+/// or corrupt ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Criticality {
     /// Other replicas have the records. A corrupt log fails to open; a missing tail is refetched.
@@ -103,7 +104,7 @@ impl Log {
             let begin = recovery.log_start_offset.max(assigned).max(0);
             segments.push(Segment::create(&home, begin, now_ms)?);
         }
-        // Skip reading a file that is too short to contain an epoch.
+        // Do not read the leader epoch checkpoint if it is too short to contain an entry.
         let has_epochs = listing.len_of(epochs::FILE_NAME) > epochs::EMPTY_FILE_BYTES;
         let mut epochs = if has_epochs { load_epochs(directory)? } else { None };
         let first_epoch = epochs.as_ref().and_then(|epochs| epochs.entries().first());
@@ -221,8 +222,9 @@ impl Log {
         log.cleaned_offset = cleaned_offset.filter(|it| *it <= log.log_end_offset);
         log.cleaned_offset = log.cleaned_offset.map(|offset| valid_to.min(offset));
         log.compaction.adopt(directory, log.cleaned_offset.unwrap_or(0), log.log_end_offset);
-        // Recovery scans only the end of the log, so rebuild lost epochs from all segments. A
-        // checkpoint with only the last epochs would imply that all earlier records were deleted.
+        // If the leader epoch checkpoint was lost, rebuild it from all segments, not only those
+        // that recovery scanned. Missing early epochs would be taken to mean that their records
+        // were deleted.
         let begin = log.segments[0].base_offset;
         let first = log.epochs.entries().first();
         if epochs_are_lost && first.is_none_or(|first| first.start_offset > begin) {
@@ -280,8 +282,8 @@ impl Log {
     }
 
     /// Finds the first missing segment that had abort markers, and returns the offset before it.
-    /// This cannot be left to reads: a consumer would get the aborted records of earlier segments
-    /// before it reached the missing one.
+    /// This is checked when the log opens, because a consumer would receive aborted records from
+    /// earlier segments before a read noticed the missing segment.
     fn first_missing_segment(&self, checksums: &AbortChecksums) -> Result<Option<i64>, LogError> {
         for offset in checksums.absent(&self.segments) {
             let index = self.segment_index(offset);

@@ -225,7 +225,7 @@ impl Producers {
         self.states.get(&id)
     }
 
-    /// The batch in the log that this one is a retry of.
+    /// Returns the already appended batch that `header` duplicates, if the producer is retrying.
     pub(crate) fn duplicate(&self, header: &BatchHeader) -> Option<ProducedBatch> {
         self.states.get(&header.producer_id)?.duplicate(header)
     }
@@ -264,9 +264,9 @@ impl Producers {
         Ok(())
     }
 
-    /// Checks the batches of one append, which all have a producer id, against the log and each
-    /// other. `first_sequence` tells where an unknown producer must start. Usually any sequence
-    /// will do, because retention may have removed its batches.
+    /// Validates the producer epochs and sequence numbers of one append's batches, which all have a
+    /// producer id. `first_sequence` returns the highest sequence at which an unknown producer may
+    /// start. Usually there is no limit, because retention may have removed the producer's batches.
     pub(crate) fn check<'a>(
         &self,
         produced: impl Iterator<Item = &'a BatchHeader>,

@@ -366,8 +366,8 @@ impl ColdRead {
         mode: ReadMode<'_>,
     ) -> Result<Option<Bytes>, ReadError> {
         if matches!(mode, ReadMode::CachedOnly(_)) {
-            // A scan from the beginning of the segment may be slow, so leave it to a read that may
-            // block.
+            // Fail this non-blocking read with `WouldBlock`: scanning the segment from its start
+            // may be slow, so a blocking read must do it.
             let error = std::io::ErrorKind::WouldBlock.into();
             return Err(StorageError::new("read", extent.file.path(), error).into());
         }
@@ -436,10 +436,10 @@ impl<'a> Buffer<'a> {
         Ok(Some(header))
     }
 
-    /// Whether the current batch is consistent with `indexed`, the offset in its index entry. The
-    /// batch may end before `indexed`, because Kafka indexes an append's first batch with the
-    /// append's last offset. It may also start at `indexed`, which is how the batch after a corrupt
-    /// one is indexed.
+    /// Whether the current batch matches its offset index entry, whose offset is `indexed`. The
+    /// batch must end at or before `indexed` (Kafka indexes an append's first batch with the
+    /// append's last offset), or start at `indexed` (the entry for a batch that follows corrupt
+    /// bytes).
     fn ends_by(&mut self, indexed: i64) -> bool {
         matches!(self.header(), Ok(Some(it)) if it.last_offset() <= indexed || it.base_offset == indexed)
     }

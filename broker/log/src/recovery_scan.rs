@@ -75,7 +75,8 @@ impl Log {
         self.log_end_offset = self.log_end_offset.max(segment.base_offset);
         segment.truncate_aborts(&self.home, self.log_end_offset)?;
         if segment.is_blank() && limit == i64::MAX {
-            // An empty log has nothing to recover, and a broker may have tens of thousands of them.
+            // Skip recovery of an empty log to speed up startup: a broker may have tens of
+            // thousands.
             return Ok(None);
         }
         if position < segment.size {
@@ -164,9 +165,9 @@ impl Log {
         Ok(torn)
     }
 
-    /// Detects a segment that lost its unflushed tail in a power failure while the next segment
-    /// survived. A segment starts where the previous one ends, unless another program has compacted
-    /// it or the gap exceeds the offset range of a segment.
+    /// Detects a segment that lost its unflushed tail in a power failure, from the offset gap
+    /// before the next segment. Ignores a gap that another program's compaction may have left, or
+    /// that exceeds the offset range of a segment.
     fn lost_end(&mut self, index: usize, irreplaceable: bool) -> Option<Torn> {
         let (end, next) = (self.log_end_offset, self.segments.get(index + 1)?.base_offset);
         let is_contiguous =

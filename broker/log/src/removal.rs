@@ -24,7 +24,8 @@ pub enum Reason {
     TornTail,
     /// A write failed part of the way, and was not acknowledged.
     FailedAppend,
-    /// The leader lacks records that this follower does not know to be committed.
+    /// This follower's log diverges from the leader's, in records that are not known to be
+    /// committed.
     Diverged,
     /// The records are unreadable. The replica, which is outside the ISR, removes them to fetch
     /// them from the leader again.
@@ -41,13 +42,13 @@ pub enum Reason {
     Restored,
     TopicDeleted,
     Reassigned,
-    /// A durable copy exists in another log directory.
+    /// The log was moved: a durable copy of it exists in another log directory.
     Moved,
     /// An operator ran `janus strays delete`.
     Operator,
     /// The log's directory is removed because it contains no records.
     Empty,
-    /// An earlier process began this removal, or left an incomplete copy of a log behind.
+    /// Cleanup after an earlier broker process, which stopped while deleting or copying a log.
     Interrupted,
     /// A `.truncated` file, the backup of a truncated log tail, has expired.
     CopyExpired,

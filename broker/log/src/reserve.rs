@@ -82,7 +82,8 @@ pub fn release(directory: &Path) -> Result<(), StorageError> {
     disk::remove(&directory.join(FILE_NAME))
 }
 
-/// Fails if the disk of a formatted directory cannot be read or is read-only. Changes nothing.
+/// Checks that a log directory's disk is readable and not read-only, by reading `meta.properties`
+/// and opening it for writing. Changes nothing.
 pub fn probe(directory: &Path) -> Result<(), StorageError> {
     let path = directory.join("meta.properties");
     disk::read_small(&path)?

@@ -171,13 +171,13 @@ impl DeletedLog {
         Ok(Self { path, removal })
     }
 
-    /// A directory that already has the name of a deleted log
-    /// ([`crate::PartitionDirectory::Deleted`]).
+    /// Wraps a directory that was already renamed for deletion
+    /// ([`crate::PartitionDirectory::Deleted`]), so that its files can be removed.
     pub fn left_at(path: PathBuf) -> Self {
         Self { removal: Removal::begin(&path, Extent::All, Reason::Interrupted), path }
     }
 
-    /// Removes the files. The time this takes is proportional to their size.
+    /// Removes the deleted log's files from disk. This takes time proportional to their size.
     pub fn remove(self) -> Result<(), StorageError> {
         disk::remove_directory(&self.path, &self.removal)
     }

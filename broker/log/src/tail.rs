@@ -29,7 +29,8 @@ pub(crate) struct Ring {
 struct Appends {
     queue: VecDeque<(Arc<Tail>, u64, usize)>,
     bytes: usize,
-    /// The number of appends since the last call of `Ring::age`.
+    /// The number of appends cached since the last periodic eviction (`Ring::age`). The next
+    /// periodic eviction keeps only these.
     young: usize,
 }
 

@@ -26,8 +26,8 @@ impl Log {
         self.producers.unstable.forget_replicated(high_watermark);
     }
 
-    /// When the oldest open transaction first wrote to this replica. After a restart it may be a
-    /// later time.
+    /// When the oldest open transaction first wrote to this replica. After a broker restart, the
+    /// result may be later than the true time.
     pub fn oldest_transaction_start_ms(&self) -> Option<i64> {
         self.producers.unstable.oldest_start_ms()
     }

@@ -10,9 +10,9 @@ use mutants::Mutant;
 pub(crate) struct Unstable {
     /// The start time of each open transaction, by first offset.
     open: BTreeMap<i64, i64>,
-    /// The ranges of completed transactions, from the first offset to the marker. Both bounds
-    /// ascend, because a transaction nested in another one is dropped: it never determines the last
-    /// stable offset.
+    /// The offset ranges of completed transactions, from the first record to the marker, sorted by
+    /// both start and end. A range inside another is omitted: it never determines the last stable
+    /// offset.
     ended: VecDeque<Range<i64>>,
 }
 

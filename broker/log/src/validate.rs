@@ -90,9 +90,8 @@ impl Validated {
         Self { guard, ..self }
     }
 
-    /// Sets the highest sequence number accepted from a producer that has no state in the log. The
-    /// producer may have to retry the batch with that sequence, and its later batches must not be
-    /// appended first.
+    /// Sets the highest sequence number at which a producer with no state in the log may start.
+    /// This keeps later batches from overtaking a rejected batch that the producer will retry.
     pub fn with_first_sequence(self, first_sequence: Option<i32>) -> Self {
         Self { first_sequence, ..self }
     }

@@ -1,8 +1,8 @@
-//! Verification guards (KIP-890).
+//! Verification guards (KIP-890), which prevent hanging transactions.
 //!
-//! A batch that lands after its transaction's marker would open a transaction that no coordinator
-//! ends. So the leader takes a guard, asks the coordinator, and appends a transaction's first batch
-//! only if no marker has voided the guard.
+//! A batch appended after its transaction's marker would open a transaction that no coordinator
+//! ends. So the leader creates a token (the guard), verifies the transaction with the coordinator,
+//! and appends the transaction's first batch only if no marker has invalidated the guard meanwhile.
 
 use std::collections::BTreeMap;
 

@@ -65,12 +65,12 @@ pub struct Peers<'a> {
     pub now_ms: i64,
     /// `replica.lag.time.max.ms`: how long a follower may lag before it leaves the ISR.
     pub lag_max_ms: i64,
-    /// The time after its last fetch by which a dead broker would be fenced. A broker that has not
-    /// fetched for longer but is still unfenced is therefore alive.
+    /// The longest time from a dead broker's last Fetch request until the controller fences it. A
+    /// broker that is still unfenced after this long without fetching must be alive.
     pub silence_max_ms: i64,
-    /// The broker session timeout. A follower that fetched within this time counts as connected.
-    /// The timeout is at least one long poll shorter than `silence_max_ms`. Otherwise, of two
-    /// followers that lost their connections together, one could look silent and the other
+    /// The broker session timeout. A follower that fetched within this time counts as connected. It
+    /// is at least one Fetch long poll shorter than `silence_max_ms`, so that when two followers
+    /// disconnect together, one cannot exceed `silence_max_ms` while the other still counts as
     /// connected.
     pub session_ms: i64,
     /// Whether the cluster metadata keeps a record of past unclean leader elections.
@@ -97,8 +97,8 @@ impl Peers<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IsrChange {
     Nothing,
-    /// A follower has caught up, but can join the ISR only once the metadata shows its broker as
-    /// active, with the broker epoch that its Fetch request carried, and its replica as online.
+    /// A follower has caught up, but cannot join the ISR yet. The metadata must first show that its
+    /// replica is online, and that its broker is active with the broker epoch of its Fetch request.
     Waits,
     Propose(BTreeSet<BrokerId>),
 }

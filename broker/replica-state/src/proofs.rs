@@ -31,7 +31,8 @@ pub enum Disposal {
 #[derive(Debug, Default)]
 pub struct Proofs {
     deleted: BTreeSet<Uuid>,
-    /// The leader epoch that began when the replica was last removed from this broker.
+    /// By topic id and partition, the leader epoch that began when a reassignment last removed the
+    /// replica from this broker.
     reassigned: BTreeMap<(Uuid, i32), i32>,
     /// The leader epoch of each partition's last unclean election, by topic id and partition.
     unclean: BTreeMap<(Uuid, i32), i32>,
@@ -44,7 +45,8 @@ impl Proofs {
         proofs
     }
 
-    /// Whether the index has far more entries than the metadata retains, and should be rebuilt.
+    /// Whether this index should be rebuilt, because it has grown to over ten times the number of
+    /// [`DeletionProof`]s that the cluster metadata retains.
     pub fn is_full(&self) -> bool {
         self.deleted.len() + self.reassigned.len() + self.unclean.len() > 10 * DELETION_PROOFS_MAX
     }

@@ -12,7 +12,7 @@ use crate::{Effect, Leader, Moves, Peers, Rejection};
 
 #[derive(Debug)]
 pub enum Role {
-    /// No leadership has been applied since the broker started.
+    /// The replica is neither leader nor follower: it has had no role since the broker started.
     Unassigned,
     Leader(Leader),
     Follower {
@@ -52,7 +52,7 @@ pub struct Acknowledgement {
 /// corruption is newly found, and whether another replica can take over as leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Whether this is now the lowest offset that is known to be unreadable.
+    /// Whether the reported offset is lower than any unreadable offset known before.
     pub is_news: bool,
     /// Whether another replica can take over, so that a client's retry may get the record.
     pub has_successor: bool,
@@ -96,15 +96,16 @@ pub struct Replica<P, R> {
     /// follower truncates its log there, keeps a backup, and fetches the records again
     /// ([`Replica::take_truncation_offset`]).
     damage: Option<i64>,
-    /// Whether this leader resigns because it could not repair a corrupt batch. It keeps its log.
+    /// Whether this leader should resign because it could not repair a corrupt batch. The replica
+    /// does not truncate its log afterwards.
     hands_over: bool,
     /// The end offset of the records that this leader acknowledged without replication (acks=1).
     leader_only_ack_offset: i64,
-    /// The records from here on await a sync (`flush.messages`), and must not be acknowledged yet.
+    /// The first offset that must be flushed to disk (`flush.messages`) before it is acknowledged.
     flush_limit: i64,
     /// Producers that wait for the high watermark.
     producers: Producers<P>,
-    /// Producers with acks=1 that wait for a sync.
+    /// Produce requests with acks=1 that wait for their records to be flushed to disk.
     unflushed: Producers<P>,
     readers: Readers<R>,
 }

@@ -11,8 +11,8 @@ use crate::Rejection;
 pub enum Effect<'a, P, R> {
     /// The producer's request is complete: its records may be acknowledged, or it has failed.
     Settled(P, Result<(), Rejection>),
-    /// An offset has changed since the reader's last read. The number is the reader's index for the
-    /// partition.
+    /// Notifies a delayed read that one of the partition's offsets has changed. The `u32` is the
+    /// index under which the reader subscribed to the partition.
     Moved(&'a R, u32),
     /// Wakes the reader, because the change that it waits for has occurred.
     Woken(&'a R),

@@ -62,8 +62,8 @@ struct ScriptRunner {
     producers: u32,
     proposal: Option<IsrProposal>,
     reader: Session<String, ()>,
-    /// The sizes of the batches that the reader has not acknowledged; the first `sent` are in
-    /// flight.
+    /// By partition, the sizes of the batches that the fetcher has not acknowledged. `sent` counts
+    /// how many of them are in flight.
     batches: BTreeMap<String, VecDeque<usize>>,
     sent: BTreeMap<String, usize>,
 }

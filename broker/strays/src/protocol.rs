@@ -18,8 +18,8 @@ pub enum StraysRequest {
     /// served).
     Status,
     Delete(StrayId),
-    /// Makes a halted follower save the records that its leader lacks as a stray (a log that is
-    /// kept but not served), truncate them, and replicate again.
+    /// Resumes a follower that stopped replicating because its leader lacks committed records. The
+    /// follower first moves those records to a stray (a log that is kept but not served).
     Resume {
         topic_id: Uuid,
         partition: i32,

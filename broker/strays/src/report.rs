@@ -47,7 +47,7 @@ pub struct Stray {
     pub end_offset: i64,
     /// The leader epoch of the log's last record.
     pub last_epoch: Option<i32>,
-    /// A lower bound of the high watermark that the log had.
+    /// A lower bound on the log's high watermark at the time that the broker stopped serving it.
     pub high_watermark: i64,
     pub size_bytes: u64,
 }
@@ -116,7 +116,7 @@ pub struct Halted {
     pub topic: String,
     pub partition: i32,
     pub topic_id: Uuid,
-    /// The first offset that the leader lacks.
+    /// The first offset that this follower has and its leader lacks.
     pub start_offset: i64,
     pub end_offset: i64,
     pub last_epoch: Option<i32>,

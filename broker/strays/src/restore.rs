@@ -9,7 +9,8 @@ use uuid::Uuid;
 use crate::protocol::StraysRequest;
 use crate::report::{Reason, Report, Selection, Stray};
 
-/// A bound on partition indexes. The assignment of one topic cannot hold this many partitions.
+/// The exclusive limit on the index of a restored partition. No topic can have this many
+/// partitions, because its replica assignment would be too large.
 const PARTITIONS_MAX: i32 = 150_000;
 
 /// A topic that already exists in the cluster metadata when a restore is planned.

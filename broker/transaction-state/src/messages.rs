@@ -91,8 +91,8 @@ pub struct Markers {
     pub partitions: Partitions,
     /// The transaction is aborted because of its timeout.
     pub timed_out: bool,
-    /// Whether the coordinator loaded the transaction from its log. Such a transaction may predate
-    /// a recovery of lost cluster metadata.
+    /// Whether the transaction was loaded from `__transaction_state` instead of starting on this
+    /// coordinator. If so, it may be older than a rebuild of lost cluster metadata.
     pub inherited: bool,
 }
 

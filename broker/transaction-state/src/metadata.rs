@@ -9,7 +9,7 @@ pub type Name = Arc<str>;
 /// Topic names and partition indexes.
 pub type Partitions = BTreeSet<(Name, i32)>;
 
-/// Groups partitions as requests and records list them.
+/// Groups partition indexes by topic name, the layout used in requests and records.
 pub fn by_topic(partitions: &Partitions) -> impl Iterator<Item = (&str, Vec<i32>)> {
     let mut topics: Vec<(&str, Vec<i32>)> = Vec::new();
     for (topic, index) in partitions {
@@ -106,7 +106,8 @@ pub struct Metadata {
     pub partitions: Partitions,
     pub(crate) updated_ms: i64,
     pub(crate) protocol: Protocol,
-    /// The producer id before the latest change. It identifies a retry after an epoch overflow.
+    /// The producer id before the latest metadata update. Used to recognize a retried request after
+    /// an epoch overflow gave the producer a new id.
     pub(crate) previous_producer_id: i64,
     /// The new producer id to use once the prepared transaction completes, if the current id has
     /// run out of epochs.

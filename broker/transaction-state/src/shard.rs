@@ -50,7 +50,8 @@ pub struct Coordinator {
     inherited: BTreeSet<Name>,
     writes: BTreeMap<WriteId, Change>,
     last_write: u64,
-    /// The size of the metadata in `ids` and `writes`.
+    /// The estimated memory used by transaction metadata, both current (`ids`) and being written
+    /// (`writes`).
     state_bytes: usize,
     /// The last warning that was logged, so that client retries do not log it again.
     warned: Option<String>,
@@ -483,8 +484,8 @@ fn deadline_ms(ongoing: &Metadata, moment: &Moment<'_>) -> i64 {
 }
 
 fn markers(id: &Name, prepared: &Metadata, timed_out: bool, moment: &Moment<'_>) -> Markers {
-    // `SkipEpochBump` is a bug injected for testing. Leaders would reject its markers under the
-    // KIP-890 protocol, so they are sent as classic ones.
+    // With the injected test bug `SkipEpochBump`, send pre-KIP-890 markers. Partition leaders would
+    // reject a KIP-890 marker that does not bump the producer epoch.
     let protocol =
         if mutants::active(Mutant::SkipEpochBump) { Protocol::Classic } else { prepared.protocol };
     let marker = Marker {

@@ -1,7 +1,7 @@
 //! What each operation does to the metadata of a transactional id.
 //!
-//! Operations wait while a transaction is prepared, so they only meet the states Empty, Ongoing and
-//! Complete.
+//! Operations are queued while a transaction is in a Prepare state, so this module only applies
+//! them in the states Empty, Ongoing, CompleteCommit and CompleteAbort.
 
 use kafka::ErrorCode;
 use mutants::Mutant;

@@ -121,7 +121,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// A login in progress.
+/// The client's state in a SASL authentication exchange.
 pub struct Exchange(State);
 
 enum State {

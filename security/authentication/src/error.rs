@@ -15,7 +15,7 @@ impl ConfigError {
     }
 }
 
-/// Why an exchange failed.
+/// Why a SASL authentication exchange failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("malformed SASL message")]

@@ -24,7 +24,7 @@ pub struct Entry {
     pub options: Properties,
 }
 
-/// The sections of a file, by name.
+/// A parsed JAAS file: the login module entries of each section, by section name.
 pub type File = BTreeMap<String, Vec<Entry>>;
 
 /// A syntax error. It quotes no input, which may be a password.
@@ -68,7 +68,8 @@ impl fmt::Debug for Entry {
     }
 }
 
-/// The options for a mechanism: those of `sasl.jaas.config`, or else of its login modules in `section`.
+/// Returns the JAAS options for a SASL mechanism: from `sasl.jaas.config` if it is set, otherwise
+/// from the mechanism's login modules in `section` of the JAAS file.
 pub fn options(
     mechanism: Mechanism,
     properties: &Properties,

@@ -68,7 +68,8 @@ impl Validator {
         })
     }
 
-    /// Replaces the keys. After an error the previous ones stay in use.
+    /// Replaces the provider's signing keys with those in a JWKS document. After an error the
+    /// previous keys stay in use.
     pub fn set_keys(&self, jwks: &[u8]) -> Result<(), InvalidKeySet> {
         let jwks = jwks.strip_prefix("\u{feff}".as_bytes()).unwrap_or(jwks);
         let document: Value = serde_json::from_slice(jwks).map_err(|_| InvalidKeySet)?;
@@ -99,7 +100,8 @@ impl Validator {
         require(started || claims["nbf"].is_null(), "it is not valid yet")?;
         let from_issuer = self.issuer.as_ref().is_none_or(|issuer| claims["iss"] == *issuer);
         require(from_issuer, "its issuer is not sasl.oauthbearer.expected.issuer")?;
-        // As in Kafka, a signed token that names an audience is rejected unless that one is expected.
+        // As in Kafka, if no audience is configured, accept only tokens that are unsigned or have
+        // no `aud` claim.
         let unrestricted =
             self.audiences.is_empty() && (claims["aud"].is_null() || self.keys.is_none());
         let for_us =
@@ -141,7 +143,7 @@ impl Validator {
     }
 }
 
-/// The header (0) or the claims (1) of a token, unverified.
+/// Decodes a JWT's header (`index` 0) or claims (`index` 1), without verifying its signature.
 pub(crate) fn section(token: &str, index: usize) -> Result<Value, Error> {
     let is_jwt = token.len() <= TOKEN_BYTES_MAX && token.split('.').count() == 3;
     let text = token.split('.').nth(index).filter(|_| is_jwt);

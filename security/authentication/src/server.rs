@@ -76,7 +76,7 @@ enum State {
 /// What the server does next after a valid SASL message from the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Send this and wait for the next message.
+    /// Send this SASL challenge to the client, and wait for its next message.
     Challenge(Vec<u8>),
     Authenticated {
         user: String,

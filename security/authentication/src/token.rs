@@ -12,7 +12,8 @@ use crate::{ConfigError, Error, Properties, property};
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
-/// Returns the content of a URL, given an optional `Authorization` header and form to post, and `ssl.*` properties.
+/// A function that fetches a URL and returns the body. Its arguments are the URL, an optional
+/// `Authorization` header and form to POST, and the `ssl.*` properties.
 pub type Fetch = fn(&str, Option<(&str, &str)>, &Properties) -> io::Result<Vec<u8>>;
 
 /// An access token.

@@ -29,11 +29,12 @@ pub struct Certificate {
     pub not_after: i64,
     pub(crate) is_v1: bool,
     pub(crate) is_ca: bool,
-    /// What the key usage and the extended key usage allow. A missing extension allows everything.
+    /// Whether the key usage extension allows signing certificates. Here and in the next fields, a
+    /// missing key usage or extended key usage extension allows every use.
     pub(crate) signs_certificates: bool,
     pub(crate) signs_handshakes: bool,
     pub(crate) authenticates_clients: bool,
-    /// The common name, if there is no DNS subject alternative name.
+    /// The common name (CN), used as the host name if there is no DNS subject alternative name.
     pub(crate) fallback_host: Option<String>,
     /// The DNS names and IP addresses among the subject alternative names.
     pub(crate) hosts: Vec<String>,

@@ -15,7 +15,7 @@ use crate::Certificate;
 
 const ANY_EXTENDED_KEY_USAGE: &[usize] = &[2, 5, 29, 37, 0];
 
-/// One end of a connection.
+/// Whether a TLS peer is the client or the server of a connection.
 #[derive(Clone, Copy)]
 pub(crate) enum Side {
     Client,

@@ -15,7 +15,7 @@ use crate::stores::{Certificates, Identity, Source, pem};
 use crate::verify::Verifier;
 use crate::{Certificate, Error, Properties, property};
 
-/// The content of the stores as PEM, for libraries that have their own TLS.
+/// The key store and trust store as PEM, for libraries that set up TLS connections themselves.
 #[derive(Clone)]
 pub struct Pem {
     /// The trusted certificates; `None` to trust the system's certificate authorities.
@@ -106,13 +106,14 @@ impl Context {
         }
     }
 
-    /// Fails if peers that accept the previous certificate would reject this one because of its host names.
+    /// Fails if the new certificate lacks a host name of the previous one, so that peers would
+    /// reject it.
     pub(crate) fn check_hosts(&self, previous: &Self) -> Result<(), Error> {
         self.check_names(previous, |old, new| old.hosts.iter().find(|it| !new.hosts.contains(it)))
     }
 
-    /// Fails if the previous certificate named its host only in the common name, and this one lacks
-    /// that host name.
+    /// Fails if the new certificate drops the host name in the previous certificate's common name
+    /// (CN). Applies only if the previous certificate had no subject alternative host names.
     pub(crate) fn check_common_name(&self, previous: &Self) -> Result<(), Error> {
         self.check_names(previous, |old, new| {
             let mut names = new.hosts.iter().chain(&new.fallback_host);

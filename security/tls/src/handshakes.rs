@@ -24,7 +24,8 @@ pub struct Handshakes {
     shared: Arc<Shared>,
 }
 
-/// When each handshake began, oldest first. Dropping the sender evicts it.
+/// The unauthenticated connections, oldest first, each with its start time. Dropping an entry's
+/// sender evicts that connection.
 type Pending = BTreeMap<u64, (Instant, oneshot::Sender<()>)>;
 
 #[derive(Default)]

@@ -9,11 +9,11 @@ use crate::chain::{Side, explain};
 use crate::context::{Config, Context, Inputs};
 use crate::{Error, property};
 
-/// TLS 1.2 needs two round trips, and TLS 1.3 fewer.
+/// The maximum number of round trips in a test handshake. TLS 1.2 needs two, and TLS 1.3 fewer.
 const ROUND_TRIPS: usize = 3;
 
-/// The TLS roles in which a test handshake checks a certificate: those in which other servers of
-/// the cluster see it.
+/// Whether a test handshake checks a certificate only as a TLS client's or also as a TLS server's,
+/// depending on how it is used within the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trial {
     Client,

@@ -52,7 +52,7 @@ fn has_common_name(der: &[u8], name: &ServerName<'_>) -> bool {
     }
 }
 
-/// The methods that both of rustls's verifier traits have.
+/// Implements the signature checks that rustls's client and server certificate verifiers share.
 macro_rules! verify_signatures {
     () => {
         fn verify_tls12_signature(

@@ -17,7 +17,7 @@ pub fn open_file_limit() -> Option<usize> {
 /// The state and resource usage of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessStat {
-    /// The state letter of proc(5).
+    /// The process state as in `/proc/PID/stat`, such as `R` (running) or `Z` (zombie).
     pub state: char,
     pub threads: u64,
     /// Clock ticks from boot to the start of the process.
@@ -65,7 +65,7 @@ pub fn proportional_bytes(pid: i32) -> Option<u64> {
     rollup.iter().next()?.extension.map.get("Pss").copied()
 }
 
-/// Bytes sent to storage. Only the user of the process may read this.
+/// The bytes that a process has written to storage. Only the process's owner can read this value.
 pub fn written_bytes(pid: i32) -> Option<u64> {
     Some(Process::new(pid).ok()?.io().ok()?.write_bytes)
 }
@@ -118,7 +118,7 @@ pub fn boot_id() -> Option<String> {
     Some(procfs::sys::kernel::random::boot_id().ok()?.trim().to_owned())
 }
 
-/// The full release string, with the distribution's suffix.
+/// The kernel version as `uname -r` prints it, including the distribution's suffix.
 pub fn kernel_release() -> String {
     rustix::system::uname().release().to_string_lossy().into_owned()
 }

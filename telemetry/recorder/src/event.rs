@@ -12,7 +12,8 @@ pub struct Epoch {
     pub term: u64,
 }
 
-/// A position in the metadata log. It links the events of different servers without a clock.
+/// A position in the metadata log. Used to correlate the events of different servers without
+/// comparing their clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     #[serde(flatten)]
@@ -64,9 +65,10 @@ pub enum BrokerFailure {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ControllerFailure {
     ProcessExited,
-    /// ZooKeeper has no `/controller`.
+    /// The `/controller` znode does not exist, so no controller is active.
     ZnodeDeleted,
-    /// `/controller` exists, but is to be replaced, for example in a leadership transfer.
+    /// The `/controller` znode exists, but this standby is to replace its owner, for example in a
+    /// leadership transfer.
     Takeover,
     #[serde(other)]
     Unknown,
@@ -96,9 +98,9 @@ pub enum Cause {
     },
     /// A preferred or unclean election, or a reassignment.
     Election,
-    /// A leader election based on the log end offsets that the replicas reported.
+    /// An unclean recovery: a leader election based on the log end offsets that replicas reported.
     Recovery,
-    /// The controller's own check for partitions that need a leader.
+    /// The controller, without any request, checked for partitions that need a leader.
     Reconcile,
     #[serde(other)]
     Other,
@@ -131,7 +133,7 @@ pub enum Event {
     ControllerZnodeCreated {
         term: u64,
     },
-    /// A standby no longer considers this controller the active one.
+    /// A standby controller has concluded that the active controller is no longer active.
     ControllerLost {
         controller: i32,
     },
@@ -157,7 +159,8 @@ pub enum Event {
         broker: i32,
         cause: BrokerFailure,
     },
-    /// A heartbeat asked for a change of the broker's state.
+    /// A broker's heartbeat asked the controller to change the broker's state, such as to shut
+    /// down.
     Requested {
         cause: Cause,
     },
@@ -190,8 +193,9 @@ pub enum Event {
     LogsRecovered {
         replicas: usize,
     },
-    /// The broker applied a metadata update. `partitions` counts the changed partitions, `leading`
-    /// those of them that it leads, and `omitted` the led ones without a `PartitionChanged` event.
+    /// The broker applied a metadata update that changed `partitions` partitions. It leads
+    /// `leading` of them, and recorded no `PartitionChanged` event for `omitted` of those that it
+    /// leads.
     MetadataApplied {
         position: Position,
         partitions: usize,
@@ -217,8 +221,8 @@ pub enum Event {
         partition: PartitionId,
         end_offset: i64,
     },
-    /// The high watermark passed the batch of a `FirstAppend` event, or records that were already
-    /// awaiting replication.
+    /// A partition's high watermark passed the first batch appended since a leader or ISR change,
+    /// or records that were already awaiting replication at that change.
     HighWatermarkAdvanced {
         partition: PartitionId,
         offset: i64,
@@ -230,7 +234,7 @@ pub enum Event {
         reason: String,
     },
 
-    /// An event of a later release.
+    /// An event type that this release does not know, recorded by a newer server.
     #[serde(other)]
     Unknown,
 }
@@ -238,7 +242,7 @@ pub enum Event {
 /// A class of events. Each class is kept in its own ring buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Changes of servers and of leadership. These events name no topic.
+    /// Cluster-wide events, such as a broker failure or a controller election. They name no topic.
     Cluster,
     Partition,
     /// Frequent events that also occur in a healthy cluster, such as heartbeats.

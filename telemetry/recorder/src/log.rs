@@ -35,12 +35,13 @@ pub struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Page {
     pub next: Cursor,
-    /// The time of the read, with which a reader converts the times of events to its own clock.
+    /// The process's uptime when these events were read. A client uses it to convert event times to
+    /// its own clock.
     pub uptime_us: u64,
     /// Whether events after the cursor were evicted before this read.
     pub overflowed: bool,
     pub events: Vec<Entry>,
-    /// The replicas of the topic that the reader named.
+    /// The current state of this server's replicas of the topic in the request, if it named one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaSample>,
 }

@@ -27,7 +27,7 @@ pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
     for (&member, partitions) in pools.iter().flat_map(|pool| &pool.assigned) {
         loads[member] += partitions.len();
     }
-    // Fill the pools with the fewest subscribers first.
+    // Assign the topics with the fewest subscribers first.
     pools.sort_by_key(|pool| pool.assigned.len());
     for pool in &mut pools {
         pool.fill(&mut loads);
@@ -89,7 +89,7 @@ impl Pool {
         while let Some((load, donor)) = members.pop_last()
             && members.first().is_some_and(|(lowest, _)| lowest + 1 < load)
         {
-            // Skip a member that has no partitions in this pool.
+            // Skip a member that owns no partition of the topics being balanced.
             let Some(partition) = self.assigned.get_mut(&donor).and_then(Vec::pop) else {
                 continue;
             };

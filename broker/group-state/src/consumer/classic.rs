@@ -86,7 +86,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Classic members must share a protocol, so that the group can become a classic group again.
+    /// Whether the joining consumer shares a protocol (assignor) with all classic members. Without
+    /// a common one, the group could not be downgraded to a classic group.
     fn supports(&self, join: &Join) -> bool {
         let is_shared = |name: &Name| {
             let mut others = self.state.members.values().filter_map(|it| it.classic.as_ref());

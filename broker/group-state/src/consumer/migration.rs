@@ -127,7 +127,7 @@ impl ConsumerGroup {
         let mut batch = self.tombstones();
         batch.push(records::group_metadata(&classic, &assignments));
         classic.leader = leader;
-        // A group that is too large for one batch keeps serving its members as a consumer group.
+        // Downgrade only if all records fit into one batch. A larger group stays a consumer group.
         if batch.iter().map(journal::size).sum::<usize>() <= config.write_bytes_max {
             self.start_downgrade(classic, batch);
         }

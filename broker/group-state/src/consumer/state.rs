@@ -1,7 +1,7 @@
 //! The persistent state of a consumer group, and indexes over it.
 //!
-//! There is one field per record type, and any change is valid in any state. So every compacted log
-//! replays.
+//! There is one field per record type. Any record can be applied in any state, so replay works no
+//! matter which records compaction has removed.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,11 +107,11 @@ pub(crate) struct GroupState {
     pub(super) currents: BTreeMap<Name, Arc<Current>>,
     pub(super) resolved: BTreeMap<Name, Resolved>,
 
-    /// Topics that a member names or that a regular expression matches.
+    /// Reference counts of the topics that members subscribe to, by name or by regular expression.
     pub(super) topics: Counts<Name>,
     pub(super) patterns: Counts<Name>,
     pub(super) assignors: Counts<Name>,
-    /// Partitions that a member has or is revoking.
+    /// Reference counts of the partitions that members own or are still revoking.
     pub(super) owned: Counts<PartitionId>,
     pub(super) classic_members: usize,
     /// Pairs of instance id and member id, for the static members.
@@ -240,7 +240,7 @@ fn set<V>(map: &mut BTreeMap<Name, V>, key: &Name, value: Option<V>) -> Option<V
     }
 }
 
-/// A multiset.
+/// A multiset: a reference count for each key.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Counts<K>(BTreeMap<K, usize>);
 

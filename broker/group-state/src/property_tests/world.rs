@@ -64,8 +64,8 @@ fn partitions<P>(partition: P, topic_id: Uuid) -> Vec<TopicPartitions<P>> {
     vec![TopicPartitions { topic: "t".into(), topic_id, partitions: vec![partition] }]
 }
 
-/// The protocols that the bit set selects. Bit 2 also switches the subscription from the topic that
-/// has offsets to another topic.
+/// Builds a member's JoinGroup protocols: bit `i` selects `PROTOCOLS[i]`. The member subscribes to
+/// topic `t`, which has committed offsets, or to `u` if bit 2 is set.
 fn protocols(bits: u8) -> Vec<Protocol> {
     let topic = if bits & 4 == 0 { b't' } else { b'u' };
     let metadata = [&[0, 0, 0, 0, 0, 1, 0, 1][..], &[topic]].concat();

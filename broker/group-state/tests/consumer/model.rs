@@ -40,7 +40,7 @@ enum Event {
         succeeds: bool,
     },
     RunJobs,
-    /// Advances the clock enough for a write to time out. Sessions time out only in `Settle`.
+    /// Advances the clock far enough to time out a pending write, but not a member's session.
     Wait,
     AddPartition,
     FailOver {

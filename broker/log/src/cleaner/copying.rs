@@ -142,8 +142,8 @@ impl Cleaning<'_> {
         Ok(())
     }
 
-    /// Takes the adjacent segments that fit into one, so that small segments do not accumulate, and
-    /// for whose copy the disk has space.
+    /// Takes the next adjacent segments to merge, so that small segments do not accumulate.
+    /// Together they must fit into one segment and into the free disk space.
     fn next_sources(&mut self) -> Result<Vec<Source>, CleanError> {
         let CleanPlan { home, config, sources, .. } = &mut self.plan;
         let Some(first) = sources.front() else { return Ok(Vec::new()) };

@@ -47,8 +47,9 @@ impl Cleaning<'_> {
         builder.build().map(Some)
     }
 
-    /// Returns the control batch to retain, if any. A marker is never emptied, so its transaction
-    /// index entry lives exactly as long as the marker.
+    /// Returns a transaction marker's batch if compaction keeps it, or `None` to drop it. A marker
+    /// is never reduced to an empty batch, so it and its transaction index entry are removed
+    /// together.
     pub(super) fn filter_marker(
         &mut self,
         header: &BatchHeader,

@@ -27,7 +27,8 @@ impl Segment {
     /// The file is made invalid, not deleted: a missing file means that the segment has no aborts.
     pub(crate) fn invalidate_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
         if !std::mem::replace(&mut self.aborts_are_lost, true) {
-            // A one-byte file is invalid, because it is shorter than an entry, and needs no space.
+            // Invalidate the index by setting its length to one byte, less than one entry. This
+            // needs no free disk space.
             DiskFile::open_or_create(&self.path(home, "txnindex"))?.truncate(1)?;
         }
         Ok(())

@@ -236,7 +236,7 @@ fn the_dirty_ratio_and_compaction_lags_decide_when_to_clean() {
     assert!(fixture.log.cleanable(end, 101).expect("cleanable").is_due(&overdue));
 }
 
-/// The high watermark can stall inside a sealed segment while a follower is down.
+/// Covers a high watermark that stalls inside a sealed segment, as when a follower is down.
 #[test]
 fn a_segment_containing_the_high_watermark_is_not_cleaned_repeatedly() {
     let mut fixture = dirty();

@@ -18,7 +18,7 @@ fn fixture(name: &str) -> PathBuf {
     Path::new("tests/fixtures/kafka-4.3.0").join(name)
 }
 
-/// Opens a copy of a fixture.
+/// Opens a temporary copy of a partition directory that Kafka wrote.
 fn open(name: &str, clean_shutdown: bool) -> (Log, tempfile::TempDir) {
     let root = temporary_directory();
     let directory = root.path().join(name);

@@ -38,7 +38,8 @@ fn append(
     fixture.log.append_as_leader(sequenced(5, epoch, sequence, count), 0, 0)
 }
 
-/// Appends an unknown producer's first batch. Any sequence is accepted once the log is not new.
+/// Lets the log age until unknown producers need not start at sequence 0, and then appends a
+/// producer's first batch with `sequence`.
 fn begin_anywhere(fixture: &mut Fixture, sequence: i32) {
     let_the_log_age();
     append(fixture, 0, sequence, 1).expect("begins anywhere");
@@ -76,8 +77,8 @@ fn the_first_batch_of_a_new_log_begins_at_sequence_0() {
     assert!(out_of_order(after_a_clock_step));
     append(&mut fixture, 0, 0, 5).expect("the one before it");
     append(&mut fixture, 0, 5, 1).expect("again");
-    // Once the log is no longer new, any first sequence is accepted: the producer may have written
-    // to a deleted topic of the same name.
+    // Two seconds after its creation, a log accepts any first sequence number: the producer may
+    // have written to a deleted topic of the same name.
     begin_anywhere(&mut with_clock(LogConfig::KAFKA), 5);
 }
 
@@ -93,8 +94,8 @@ fn an_unknown_producer_does_not_start_above_its_rejected_batch() {
         send(4),
         Err(AppendError::OutOfOrderSequence(ProducerError::OutOfOrderSequence { expected: 3, .. }))
     ));
-    // The producer's first sequence must be at most 3. Once sequence 2 is appended, that limit no
-    // longer applies.
+    // `with_first_sequence` lets the producer start at 3 or lower. After it starts at 2,
+    // sequences 3 and 4 are accepted in order.
     for sequence in 2..5 {
         send(sequence).expect("append");
     }

@@ -466,7 +466,7 @@ fn recovery_skips_a_fully_flushed_log() {
     let producers = |log: &Log| log.producers().map(|(id, it)| (id, it.last_sequence())).collect();
     let (expected, epochs): (Vec<_>, _) =
         (producers(&fixture.log), fixture.log.leader_epochs().to_vec());
-    // A read detects this corruption, but recovery does not scan the batch.
+    // Corrupt a batch that recovery does not scan, so that only a read can detect it.
     flip(&fixture, active, 70);
     let log = fixture.open(unclean(end));
     assert_eq!((log.log_end_offset(), log.recovery_point()), (end, end));
@@ -518,7 +518,8 @@ fn an_irreplaceable_log_skips_corrupt_batches_and_reuses_no_offset() {
     }
 }
 
-/// If this replica became the leader, its followers would truncate the records that it lost.
+/// A log that lost its tail must not open if the replica can be elected: its followers would
+/// truncate the records that it lost.
 #[test]
 fn a_leader_candidate_that_lost_its_tail_fails_to_open() {
     let mut fixture = filled();
@@ -532,7 +533,7 @@ fn a_leader_candidate_that_lost_its_tail_fails_to_open() {
     assert!(
         matches!(rejected, Err(LogError::Short { recovery_point, .. }) if recovery_point == end)
     );
-    // A replaceable log opens, because the follower can fetch the records again.
+    // With other replicas to fetch the lost records from, the log opens.
     assert_eq!(fixture.open(clean).log_end_offset(), active);
 }
 

@@ -44,7 +44,8 @@ fn segments_expire_by_their_largest_timestamp() {
     assert_eq!(files(&fixture, ".deleted"), files(&fixture, "janus-contiguous-from-0.deleted"));
 }
 
-/// Sarama before 1.45.1 writes -1 where the largest timestamp belongs.
+/// Sarama before 1.45.1 sends -1 as a batch's maximum timestamp, so the log must compute it from
+/// the records.
 #[test]
 fn record_timestamps_override_a_wrong_max_timestamp() {
     let mut fixture = Fixture::new(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA }, 0);

@@ -30,8 +30,8 @@ struct Partition {
     log: Log,
     /// The model: every committed write by offset.
     committed: BTreeMap<i64, Write>,
-    /// How far the log was compacted when the reader began its pass. Like a follower, the reader
-    /// needs the tombstones above that offset.
+    /// The offset up to which the log was compacted when the reader thread began its scan. The
+    /// cleaner must keep later tombstones for that reader, as it would for a follower.
     removal_bound: i64,
 }
 
@@ -182,7 +182,8 @@ fn run(seed: u64) {
     let partition = Mutex::new(Partition { log, committed: BTreeMap::new(), removal_bound: 0 });
     let mut writer = Writer { random: seed, open: BTreeMap::new() };
     thread::scope(|scope| {
-        // Each job runs once per round, while the writer is at most two rounds ahead.
+        // Start a flusher, a cleaner and a reader thread. Each runs once per round of appends, and
+        // the bounded channels keep the writer at most two rounds ahead.
         let jobs: [SyncSender<usize>; 3] = [flush, clean, read].map(|job| {
             let (sender, rounds) = sync_channel(1);
             let partition = &partition;

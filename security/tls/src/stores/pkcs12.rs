@@ -56,7 +56,7 @@ pub(super) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'s
     Ok(PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()))
 }
 
-/// A store with one encrypted key and no MAC (RFC 7292, section 4).
+/// Wraps an encrypted private key in a minimal PKCS#12 store with no MAC (RFC 7292, section 4).
 fn store_with(key: &[u8]) -> der::Result<Vec<u8>> {
     let wrap = |tag, content: &[u8]| AnyRef::new(tag, content)?.to_der();
     let typed = |oid: ObjectIdentifier, content: &[u8]| {
