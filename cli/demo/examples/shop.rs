@@ -30,7 +30,8 @@ async fn main() -> anyhow::Result<()> {
         rate: 1000,
         session_timeout_ms: 3000,
         cancelled: Box::pin(async {
-            // Without a signal handler, the run cannot be cancelled.
+            // If the Ctrl-C handler cannot be installed, wait forever so that the run is not
+            // cancelled.
             if tokio::signal::ctrl_c().await.is_err() {
                 std::future::pending::<()>().await;
             }

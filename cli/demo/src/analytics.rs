@@ -59,13 +59,13 @@ pub struct Funnel {
     pub with_click: u64,
     /// Visits that put something into the cart.
     pub with_cart: u64,
-    /// Visits that bought.
+    /// The number of shop visits with a purchase.
     pub with_purchase: u64,
     /// Visits that filled a cart and left it.
     pub abandoned_carts: u64,
     /// The total value of the abandoned carts.
     pub abandoned_value: f64,
-    /// Filled carts that may still be bought.
+    /// The number of filled carts that are neither purchased nor abandoned yet.
     pub open_carts: u64,
 }
 
@@ -82,7 +82,7 @@ pub struct ProductSales {
 /// The results of live analytics.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct AnalyticsReport {
-    /// Events seen.
+    /// The number of shop events processed.
     pub events: u64,
     /// The average event rate over the run.
     pub events_per_second: f64,

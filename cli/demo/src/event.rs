@@ -25,7 +25,7 @@ impl Topic {
         }
     }
 
-    /// The topic of this name.
+    /// Looks up a topic by its name in the cluster.
     pub fn from_name(name: &str) -> Option<Topic> {
         Topic::ALL.into_iter().find(|topic| topic.name() == name)
     }
@@ -103,7 +103,7 @@ impl Event {
 /// A record value: an event with its unique ID.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Published {
-    /// The ID of the run that produced it.
+    /// The ID of the demo run that produced the event.
     pub run: String,
     /// The sequence number within the run.
     pub sequence: u64,

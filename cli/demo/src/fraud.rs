@@ -15,7 +15,7 @@ use crate::event::{Action, Event};
 /// The maximum number of customer profiles. The least recently seen are evicted.
 const CUSTOMERS_MAX: usize = 200_000;
 
-/// Devices and countries remembered for each customer.
+/// The maximum number of devices, and of countries, remembered per customer.
 const PLACES_MAX: usize = 8;
 
 /// How far back purchases count as a burst, and how many of them are remembered.
@@ -66,7 +66,7 @@ pub enum Trace {
 pub struct Alert {
     pub customer: String,
     pub amount: f64,
-    /// The fraud score. The threshold is 2.5.
+    /// The purchase's fraud score. The threshold for flagging a purchase is 2.5.
     pub score: f64,
     /// The signals that contributed to the score.
     pub traces: Vec<Trace>,
@@ -210,7 +210,8 @@ impl Habits {
         };
         let acquainted = self.amounts.count >= ACQUAINTED;
         let (mean, deviation) = self.amounts.habit(shop);
-        // An amount cannot be an outlier until the customer or the shop has enough history.
+        // Score the amount only if the customer or the whole shop has enough purchases to compare
+        // it with.
         let comparable = acquainted || shop.count >= SHOP_ACQUAINTED;
         let deviations = if comparable { (logarithm - mean) / deviation } else { 0.0 };
         add(Trace::LargeAmount, (deviations - 1.5).clamp(0.0, 2.5));
@@ -301,7 +302,7 @@ mod tests {
         }
     }
 
-    /// A detector that knows the customer: five ordinary purchases at noon.
+    /// Builds a detector that has seen five ordinary purchases by the customer, all at noon.
     fn acquainted() -> Detector {
         let mut detector = Detector::new(Times::Exact);
         for day in 0..5 {

@@ -150,7 +150,8 @@ impl<C: Send + 'static> Group<C> {
             state.positions.get(&(topic, partition)).copied().unwrap_or_default()
         };
         let beyond = ledger.behind(self.topics, position);
-        // Consuming fewer events than were acknowledged means that some were skipped.
+        // Also compare the totals, because events that the group skipped do not show up as offset
+        // lag.
         let missing = ledger.acknowledged_in(self.topics).saturating_sub(state.consumed);
         let behind = beyond.max(missing);
         let unreadable = (state.unreadable > 0)

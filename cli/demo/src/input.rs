@@ -37,7 +37,7 @@ pub enum InputError {
         /// The underlying error.
         source: std::io::Error,
     },
-    /// The `--map` option is malformed: write it as the message says.
+    /// The `--map` option is malformed.
     #[error("--map {given}: {problem}")]
     Map {
         /// The rejected `--map` text.
@@ -52,7 +52,7 @@ pub enum InputError {
     )]
     NoColumn {
         path: PathBuf,
-        /// The field that has no column.
+        /// The required purchase field for which the input file has no column.
         role: Role,
         /// The available columns.
         found: String,
@@ -82,7 +82,7 @@ pub struct Hints<'a> {
     pub date_order: Option<DateOrder>,
 }
 
-/// A file that was read in full and can be replayed.
+/// A validated input file, with the column mapping and formats needed to replay it.
 #[derive(Debug, Clone)]
 pub struct Plan {
     path: PathBuf,
@@ -105,7 +105,7 @@ pub struct Summary {
     pub returns: u64,
     /// Whether the input file lacks a product column.
     pub no_products: bool,
-    /// Rows without a product in a file that has a column for it. They are left out.
+    /// The number of input rows skipped because their product cell is empty.
     pub without_product: u64,
     /// Rows without a customer. Each such order gets its own guest customer.
     pub guests: u64,
@@ -113,11 +113,12 @@ pub struct Summary {
     pub columns: String,
     /// Whether the timestamps are dates without a time of day.
     pub days_only: bool,
-    /// What was assumed about the encoding and the formats.
+    /// Notes for the user on the text encoding and the number and date formats assumed for the
+    /// file.
     pub remarks: Vec<String>,
 }
 
-/// Reads a file in full and finds out how to replay it.
+/// Validates a whole input file, and detects its columns and its number and time formats.
 pub fn inspect(path: &Path, hints: Hints<'_>) -> Result<Plan, InputError> {
     let mapping = hints.map.map(Mapping::parse).transpose()?.unwrap_or_default();
     let layout = Layout::detect(path, |names| mapping.recognized(names))?;
@@ -186,7 +187,7 @@ enum Order {
     At { customer: String, time: String },
 }
 
-/// One row that sells something.
+/// An input row that records a sale.
 struct Sale {
     order: Order,
     customer: String,
@@ -248,7 +249,7 @@ impl Plan {
     }
 }
 
-/// The purchases of a file, in its order.
+/// Reads the purchases of an input file, in file order.
 pub struct Replay {
     plan: Plan,
     rows: Rows,

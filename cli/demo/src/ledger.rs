@@ -67,7 +67,8 @@ pub(crate) struct Balance {
     pub unknown_found: u64,
     /// Acknowledged events that are in the log at a different offset than the acknowledged one.
     pub misplaced: u64,
-    /// Records with this run's ID that the run never produced to that partition.
+    /// The number of records that carry this run's ID but were found in a partition to which the
+    /// run never sent them.
     pub foreign: u64,
     pub examples: Vec<String>,
 }
@@ -129,7 +130,8 @@ impl Ledger {
         ends
     }
 
-    /// How many acknowledged events of these topics lie at or beyond a group's positions.
+    /// A consumer group's lag: the number of acknowledged events in `topics` at or beyond its
+    /// `position` in each partition.
     pub(crate) fn behind(&self, topics: &[Topic], position: impl Fn(Topic, i32) -> i64) -> u64 {
         self.entries
             .iter()

@@ -21,7 +21,7 @@ pub struct Picture {
     pub open_seconds: u64,
     /// Events that the cluster acknowledged.
     pub acknowledged: u64,
-    /// Acknowledged events that live analytics has consumed.
+    /// The number of acknowledged events that the analytics consumer group has consumed.
     pub read: u64,
     /// Acknowledged events that were missing when the consumer passed their offset.
     pub lost: u64,
@@ -57,7 +57,7 @@ pub struct FraudNow {
     pub right: Option<u64>,
     /// Frauds among all acknowledged purchases; null for unlabelled input.
     pub frauds: Option<u64>,
-    /// The last alarms, the newest first.
+    /// The latest fraud alerts, newest first.
     pub alerts: Vec<String>,
 }
 

@@ -20,7 +20,7 @@ use crate::shoppers::{Pattern, Planned, Shoppers};
 /// How long a record may take to be acknowledged before its outcome counts as unknown.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where events come from.
+/// The source of the shop's events: generated shoppers or an input file.
 pub(crate) enum Source {
     Shoppers(Box<Shoppers>),
     File(Box<Replay>),

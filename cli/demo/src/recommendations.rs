@@ -57,7 +57,7 @@ pub struct Offer {
     pub lift: f64,
 }
 
-/// A product and what to offer with it.
+/// A product and the other products to recommend to its buyers.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ProductOffers {
     pub product: String,
@@ -74,7 +74,7 @@ pub struct RecommendationsReport {
     pub pairs: u64,
     /// The product pairs whose joint purchases exceed chance most significantly.
     pub top: Vec<Pair>,
-    /// For the products bought most often: what to offer with them.
+    /// The recommendations for each of the best-selling products.
     pub bought_together: Vec<ProductOffers>,
     /// By how much a product pair's count may be too low, because rare pairs are evicted.
     pub count_error_max: u64,
@@ -128,7 +128,7 @@ impl Recommendations {
         if expected > 0.0 { together as f64 / expected } else { 0.0 }
     }
 
-    /// What to offer with a product: the best first, never more than five.
+    /// Up to five products to recommend to buyers of `product`, best first.
     pub fn offers(&self, product: &str) -> Vec<Offer> {
         let Some(number) = self.numbers.get(product).copied() else { return Vec::new() };
         let mut offers: Vec<Offer> = self

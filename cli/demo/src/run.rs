@@ -69,7 +69,7 @@ pub struct Options {
     pub rate: u32,
     /// The cluster's broker session timeout, which also bounds the clients' request timeout.
     pub session_timeout_ms: u32,
-    /// Ends the run early when it completes. Verification still runs.
+    /// A future that ends the run early when it resolves. The produced events are still verified.
     pub cancelled: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// An optional callback that receives a snapshot of the shop every second.
     pub on_snapshot: Option<Box<dyn Fn(Picture) + Send>>,

@@ -26,7 +26,7 @@ pub struct Happening {
     pub what: String,
 }
 
-/// Live analytics, plus the state that only the web page needs.
+/// The shop's sales statistics, plus the recent customer actions that the web console shows.
 pub(crate) struct SalesDesk {
     pub analytics: Analytics,
     readback: Arc<Mutex<Readback>>,

@@ -15,10 +15,10 @@ pub enum Moment {
         bootstrap: String,
         /// Partitions over all three topics.
         partitions: usize,
-        /// Where events come from.
+        /// A description of the event source: generated shoppers or an input file.
         source: String,
     },
-    /// A second has passed.
+    /// The statistics that are reported once per second.
     Second(Snapshot),
     /// A fault begins.
     FaultBegins {
@@ -40,7 +40,7 @@ pub enum Moment {
     Verifying,
 }
 
-/// The state of the shop in one second.
+/// The shop statistics shown in each second's progress line.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Snapshot {
     /// Seconds since the run started.
@@ -57,7 +57,7 @@ pub struct Snapshot {
     pub abandonment: Option<f64>,
     /// Purchases flagged as fraud.
     pub flagged: u64,
-    /// The last alert, in words.
+    /// A description of the latest fraud alert.
     pub last_alert: Option<String>,
     /// The longest time that a partition with pending records has gone without an acknowledgement.
     pub waiting_ms: u64,
@@ -128,7 +128,8 @@ pub struct Screen<W> {
 }
 
 impl<W: Write> Screen<W> {
-    /// A screen on this output; `columns` are those of the terminal, if it is one.
+    /// Creates a progress printer. `columns` is the terminal width, or `None` if `out` is not a
+    /// terminal.
     pub fn new(out: W, columns: Option<usize>) -> Screen<W> {
         Screen { out, columns, line_open: false }
     }

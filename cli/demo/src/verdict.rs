@@ -263,7 +263,8 @@ mod tests {
                 traces: BTreeMap::new(),
             },
             labels: Some(&labels),
-            // Event 9 never reached the log, so the detector could not flag it.
+            // Leave event 9 unacknowledged: it never reached the log, so it must not count as a
+            // missed fraud.
             is_acknowledged: &|sequence| sequence < 5,
             client: BTreeMap::new(),
             remarks: Vec::new(),

@@ -113,7 +113,7 @@ fn analytics_finds_the_carts_that_were_really_abandoned() {
     let report = analytics.report(30.0);
     let funnel = report.funnel.unwrap();
     let truth = shoppers.counts().abandoned_carts;
-    // Visits still in progress at the end of the stream may be counted either way.
+    // Allow a small error, because carts still open at the end may or may not count as abandoned.
     let difference = truth.abs_diff(funnel.abandoned_carts);
     assert!(difference <= 10, "{} found, {truth} planned", funnel.abandoned_carts);
     assert!((report.revenue - revenue).abs() < 0.02);

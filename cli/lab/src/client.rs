@@ -64,7 +64,8 @@ pub fn config(bootstrap: &Bootstrap, settings: &Settings) -> ClientConfig {
 const ALIASES: [(&str, &str); 2] =
     [("linger.ms", "queue.buffering.max.ms"), ("message.timeout.ms", "delivery.timeout.ms")];
 
-/// Applies settings on top of a configuration, whichever name they use for a property.
+/// Applies `settings` to a client configuration, overriding a property even if it was set under a
+/// librdkafka alias.
 pub(crate) fn apply(config: &mut ClientConfig, settings: &Settings) {
     for (key, value) in settings {
         if let Some((one, other)) = ALIASES.iter().find(|(one, other)| one == key || other == key) {

@@ -13,7 +13,7 @@ use rdkafka::{Offset, TopicPartitionList};
 /// How long to wait for the end offset to advance past the last acknowledged record.
 const SHORT_END_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How far to read one partition.
+/// The offset range to read from one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct Extent {
     /// The first offset to read; None for the beginning of the log.
@@ -39,7 +39,7 @@ pub enum ReadEnd {
 struct Reading {
     extent: Extent,
     position: i64,
-    /// When the end of the partition was reached. A later record resets it.
+    /// When the consumer reached the end of the partition. Cleared if another record arrives.
     ended: Option<Instant>,
 }
 

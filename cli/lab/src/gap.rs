@@ -73,7 +73,8 @@ struct Partition {
     /// The intended send time of the oldest record that failed since the last acknowledgement.
     given_up_us: Option<u64>,
     last_acknowledged_us: u64,
-    /// The number of measurement phases that had begun at this partition's last acknowledgement.
+    /// The number of measurement phases (see `Gaps::mark`) begun by this partition's last
+    /// acknowledgement. Any later phase still awaits an acknowledgement.
     answered_phases: usize,
     /// Stalls count as a fault's outage until a record scheduled at or after this time is
     /// acknowledged.

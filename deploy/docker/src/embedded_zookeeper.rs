@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 /// The file that `zookeeper-server-start` creates.
 pub const MARKER: &str = "/tmp/janus-embedded-zookeeper";
-/// How long to wait for either the marker or a real ZooKeeper server on loopback.
+/// How long to wait for the [`MARKER`] file to appear or a real ZooKeeper server to listen on
+/// loopback.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

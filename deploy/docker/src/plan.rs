@@ -16,25 +16,26 @@ use crate::quorum::InitialQuorum;
 /// The default port of the controller listener.
 const CONTROLLER_PORT: u16 = 9093;
 const INTER_BROKER: &str = "inter.broker.listener.name";
-/// The internal topic settings that are 1 in Kafka's sample configs, which some images use as
-/// defaults.
+/// The internal topics' replication settings that Kafka's sample configs set to 1. Some Kafka
+/// images use those samples as defaults.
 const ONE_REPLICA: [Setting<i32>; 3] = [
     setting!("offsets.topic.replication.factor"),
     setting!("transaction.state.log.replication.factor"),
     setting!("transaction.state.log.min.isr"),
 ];
 
-/// The inputs to [`plan()`] other than the server settings.
+/// Facts about the container, such as its host name and requested role, that [`plan()`] needs in
+/// addition to the server settings.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// The role that the container's command names.
+    /// The role (broker or controller) given as the container's command, if any.
     pub role: Option<Role>,
     /// Whether the variables follow Bitnami's image, whose defaults are Kafka's sample config.
     pub bitnami: bool,
     pub host_name: String,
     /// This container's own address, where it is known.
     pub address: Option<String>,
-    /// Whether a host that the settings name is this container.
+    /// A function that tests whether a host name or address belongs to this container.
     pub is_here: Option<fn(&str) -> bool>,
     /// The data directory to use if the settings name none.
     pub data: PathBuf,
@@ -94,8 +95,8 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
         () if has(settings, setting!("janus.cluster.secret.file")) => Trust::Given,
         () if settings.get(setting!("janus.insecure")) => Trust::Given,
         () if alone => Trust::OwnSecret,
-        // Let the servers require a secret: Kafka has no controller port in ZooKeeper mode, so
-        // users of a secured cluster would not expect an open one.
+        // Do not disable authentication between servers if a listener is secured. Kafka has no
+        // controller port in ZooKeeper mode, so users would not expect an open one.
         () if container.zookeeper && container.has_secured_listener() => Trust::Given,
         () => Trust::Anybody,
     };
@@ -125,7 +126,7 @@ fn roles(settings: &Settings, command: Option<Role>) -> Vec<Role> {
     }
 }
 
-/// The container settings from which other settings are derived.
+/// The parsed container settings, such as listeners, from which each server's settings are derived.
 struct Container<'a> {
     settings: &'a Settings,
     facts: &'a Facts,
@@ -135,7 +136,7 @@ struct Container<'a> {
     /// The configured listeners, or those that a Kafka image would default to.
     listeners: Vec<Endpoint>,
     advertised: Vec<Endpoint>,
-    /// The controller's listener, whether or not `listeners` has it.
+    /// The controller's listener endpoint. It is set even if the `listeners` setting omits it.
     control: Endpoint,
 }
 
@@ -269,8 +270,9 @@ impl<'a> Container<'a> {
         let name = self.inter_broker();
         let broker = self.advertised.iter().find(|it| it.name.eq_ignore_ascii_case(name));
         let candidates = [Some(&self.control), broker].into_iter().flatten();
-        // In ZooKeeper mode, accept only this container's own addresses: such compose files publish
-        // no controller port, so it is reachable only on the container network.
+        // In ZooKeeper mode, advertise only an address of this container. Compose files for that
+        // mode publish no controller port, so the controller is reachable only on the container
+        // network.
         let is_here = self.facts.is_here.filter(|_| self.zookeeper);
         let is_reached = |host: &&str| !is_loopback(host) && is_here.is_none_or(|it| it(host));
         let host = candidates.filter_map(|it| specific(&it.host)).find(is_reached);

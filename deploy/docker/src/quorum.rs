@@ -28,7 +28,7 @@ pub enum InitialQuorum {
 pub struct OtherOptions {
     /// The values of `--add-scram`, which contain passwords.
     pub add_scram: Vec<String>,
-    /// The names of the options that have no effect.
+    /// The names of the `kafka-storage.sh format` options that were given but have no effect.
     pub ignored: Vec<String>,
 }
 

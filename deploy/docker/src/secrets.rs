@@ -15,7 +15,8 @@ pub fn translate(
     variables: impl Iterator<Item = (String, String)>,
     directory: &Path,
 ) -> Result<Vec<(String, String)>> {
-    // Extend the list of variables that are read literally, because password files have no escapes.
+    // Add the password variables to the list in `LITERAL_VARIABLES`, so that the servers do not
+    // interpret escape sequences in passwords read from files.
     let (literal, variables): (Vec<_>, Vec<_>) =
         variables.partition(|it| it.0 == LITERAL_VARIABLES);
     let mut literal: Vec<String> = literal.into_iter().map(|it| it.1).collect();

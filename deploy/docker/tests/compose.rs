@@ -64,7 +64,8 @@ fn facts(variables: &Variables) -> Facts {
     }
 }
 
-/// Returns a container's plan for these variables, and the config that each of its servers parses.
+/// Returns which servers a container starts for these environment variables, and each server's
+/// parsed config.
 fn start(mut variables: Variables) -> (Plan, Vec<Server>) {
     let secret = tempfile::NamedTempFile::new().unwrap();
     if let Some(path) = variables.get_mut("KAFKA_JANUS_CLUSTER_SECRET_FILE") {
@@ -165,8 +166,8 @@ fn variables<const N: usize>(variables: [(&str, &str); N]) -> Variables {
     variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
-/// Most KRaft compose files bind the client listener to every interface. Only the broker advertises
-/// it.
+/// The controller must not inherit a client listener that is bound to every interface, as in most
+/// KRaft compose files. Only the broker advertises that listener.
 #[test]
 fn clients_listeners_on_every_interface_are_none_of_the_controllers() {
     let (plan, servers) = start(variables([
@@ -184,7 +185,8 @@ fn clients_listeners_on_every_interface_are_none_of_the_controllers() {
     assert_eq!(plan.trust, Trust::Anybody);
 }
 
-/// The host's address reaches only published ports, and the controller's port is not published.
+/// In ZooKeeper mode the controller must advertise its container's address, because its port is not
+/// published on the Docker host.
 #[test]
 fn a_controller_on_zookeeper_is_reached_at_its_container() {
     let variables = variables([

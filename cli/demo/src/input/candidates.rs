@@ -19,7 +19,8 @@ pub(super) struct Sample {
 pub(super) enum Mismatch {
     /// The cell matches none of the formats.
     Unknown,
-    /// The cell's format conflicts with that of an earlier cell in the column, which is included.
+    /// The cell's format conflicts with an earlier cell in the same column. Holds that earlier
+    /// cell.
     Conflict(Sample),
 }
 

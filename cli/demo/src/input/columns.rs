@@ -8,12 +8,12 @@ use super::InputError;
 use super::rows::{Cell, Row};
 use super::times::time_of_day;
 
-/// The field that a column maps to.
+/// The purchase field, such as customer or amount, that an input column provides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// The customer ID.
     Customer,
-    /// The day, if the time column has only the time of day.
+    /// The purchase date, if the input has separate date and time columns.
     Date,
     /// The time of the purchase.
     Time,
@@ -21,7 +21,7 @@ pub enum Role {
     Product,
     /// The number of units bought. Defaults to 1 if the column is missing.
     Quantity,
-    /// The row's total.
+    /// The total amount of the sale in this row.
     Amount,
     /// The unit price. A file with this column needs no amount column.
     Price,
@@ -58,7 +58,8 @@ impl Role {
         }
     }
 
-    /// Names under which the column is known, without case, spaces and underscores; the best first.
+    /// The header names recognized for this field, best first, in lowercase without spaces or
+    /// underscores.
     fn common_names(self) -> &'static [&'static str] {
         match self {
             Role::Customer => &[
@@ -294,7 +295,8 @@ impl Columns {
             Cell::Text(text) => text.clone(),
             Cell::Number(number) => number.to_string(),
         };
-        // Spreadsheets that store IDs as floats export them as 17850.0.
+        // Strip a trailing `.0`, because spreadsheets export numeric IDs as floats, such as
+        // 17850.0.
         let whole = text.strip_suffix(".0").filter(|digits| {
             matches!(role, Role::Customer | Role::Order)
                 && !digits.is_empty()

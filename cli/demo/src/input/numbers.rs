@@ -1,10 +1,10 @@
-//! Numbers as people write them: `1,234.50`, `1.234,50`, `Rs. 500`, `2,50 €`, `(3)`.
+//! Parses formatted numbers, such as `1,234.50`, `1.234,50`, `Rs. 500`, `2,50 €` and `(3)`.
 
 use std::str::FromStr;
 
 use super::candidates::Format;
 
-/// What separates the fraction of a number. The other of the two marks separates thousands.
+/// The decimal separator: a point or a comma. The other character separates thousands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecimalMark {
     /// A decimal point, as in `1,234.5`.
@@ -68,11 +68,13 @@ struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     fn of(text: &'a str) -> Option<Self> {
-        // `5,-` is a whole amount, not a negative one.
+        // Strip a trailing `,-` or `.-`, which marks a whole amount (`5,-`) and is not a minus
+        // sign.
         let text = text.strip_suffix(",-").or(text.strip_suffix(".-")).unwrap_or(text);
         let mut start = text.find(|it: char| it.is_ascii_digit())?;
         let end = text.rfind(|it: char| it.is_ascii_digit())? + 1;
-        // The point of `.5` belongs to the number, that of `Rs.5` to the currency.
+        // Include a leading decimal mark in the number (`.5`), unless it ends a currency name
+        // (`Rs.5`).
         if text[..start]
             .strip_suffix(['.', ','])
             .is_some_and(|it| !it.ends_with(char::is_alphabetic))
@@ -104,7 +106,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// The digits of `1,234,567`, `1 234 567` or the Indian `12,34,567`.
+/// Strips the thousands separators from `1,234,567`, `1 234 567` or the Indian `12,34,567`.
 fn ungrouped(whole: &str, grouping: char) -> Option<String> {
     let groups: Vec<&str> = whole.split([grouping, ' ', '\'', '’']).collect();
     let is_valid = match &groups[..] {

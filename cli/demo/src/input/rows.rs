@@ -51,7 +51,8 @@ impl Layout {
         let is_object = |line: &String| serde_json::from_str::<Object>(line).is_ok();
         let is_json = first.starts_with(['{', '[']) && !first[1..].starts_with(char::is_alphabetic);
         if is_json || head.iter().take(3).any(is_object) {
-            // Writers omit empty values, so the first object need not have every key.
+            // Collect the column names from all objects, because an exporter may omit keys with
+            // empty values.
             let (mut feed, mut keys) = (Feed::new(path)?, BTreeSet::new());
             while let Some((_, object)) = next_object(&mut feed)? {
                 keys.extend(object.into_keys().take(KEYS_MAX - keys.len()));
@@ -71,8 +72,9 @@ impl Layout {
             let record = csv_reader(*delimiter, text.as_bytes()).into_records().next();
             let names = record.and_then(Result::ok).map(|it| cells(&it)).unwrap_or_default();
             let words = names.iter().filter(|name| name.starts_with(char::is_alphabetic));
-            // Do not prefer a line as the header for just one known column name, because a word
-            // such as "Total" also occurs in other lines.
+            // Rank header candidates by recognized column names, then by text cells. One recognized
+            // name scores the same as none, because a word such as "Total" also occurs in other
+            // lines.
             (score(&names).max(1), words.count())
         });
         let (lines_above_header, delimiter) = best.unwrap_or((0, b','));
@@ -87,11 +89,11 @@ pub(super) struct Row {
     pub cells: Vec<Cell>,
 }
 
-/// A value of a row.
+/// One field of a CSV row or NDJSON object.
 #[derive(Debug)]
 pub(super) enum Cell {
     Text(String),
-    /// A JSON number, which needs no format.
+    /// A JSON number. Unlike text, it needs no decimal separator detection.
     Number(serde_json::Number),
 }
 
@@ -127,7 +129,7 @@ impl Rows {
         Ok(Rows { source: Source::Csv { reader, delimiter }, names, peeked: None })
     }
 
-    /// The first line so far that was not UTF-8.
+    /// The number of the first line that was not valid UTF-8 and was decoded as Windows-1252.
     pub(super) fn windows_1252_line(&self) -> Option<u64> {
         match &self.source {
             Source::Csv { reader, .. } => reader.get_ref().windows_1252_line,

@@ -1,4 +1,4 @@
-//! Dates and times as people write them. Those without a zone are in UTC.
+//! Parses the date and time formats of input files. Values without a time zone are read as UTC.
 
 use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 
 use super::candidates::Format;
 
-/// How to read `3/1/2024`.
+/// Whether the day or the month comes first in a date such as `3/1/2024`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DateOrder {
     /// `3/1/2024` is 3 January.

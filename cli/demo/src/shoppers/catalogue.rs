@@ -165,7 +165,7 @@ const COMPANIONS: usize = 3;
 pub(super) struct Product {
     /// The product's unique name.
     pub name: &'static str,
-    /// Its category's name.
+    /// The name of the product's category.
     pub category: &'static str,
     /// The unit price.
     pub price: f64,
@@ -176,7 +176,7 @@ pub(super) struct Product {
 /// Everything the shop sells.
 #[derive(Debug)]
 pub(super) struct Catalogue {
-    /// All products; the index of a product is its number.
+    /// All products. Other code refers to a product by its index in this list.
     pub products: Vec<Product>,
     popularity: Zipf,
     by_rank: Vec<usize>,
@@ -222,7 +222,7 @@ impl Catalogue {
             .unwrap_or_else(|| self.popular(random))
     }
 
-    /// The product whose price comes nearest.
+    /// The index of the product whose price is closest to `price`.
     pub(super) fn priced_about(&self, price: f64) -> usize {
         let at = self.by_price.partition_point(|product| self.products[*product].price < price);
         let candidates = [at.saturating_sub(1), at.min(self.by_price.len() - 1)];

@@ -125,7 +125,8 @@ impl Ord for Upcoming {
 }
 
 impl Shoppers {
-    /// Shoppers for a run of about this many events: enough customers, each with several purchases.
+    /// Creates a shopper generator with enough customers for about `expected_events` events, at
+    /// several purchases each.
     pub fn new(seed: u64, expected_events: u64) -> Shoppers {
         let mut random = StdRng::seed_from_u64(seed);
         let catalogue = Catalogue::new(&mut random);
@@ -173,7 +174,8 @@ impl Shoppers {
         self.next_visit_ms += pause_ms.max(1.0) as i64;
 
         let mut customer = self.activity.sample(&mut self.random);
-        // By night most visitors are people who shop at night.
+        // Before 6:00, redraw customers who sleep at night, so that most visitors are night
+        // shoppers.
         for _ in 0..4 {
             if hour < 6 && self.customers[customer].sleeps_at_night {
                 customer = self.activity.sample(&mut self.random);
@@ -276,7 +278,7 @@ impl Shoppers {
         if self.random.random_bool(0.015) {
             customer.devices.push(device(&mut self.random));
         }
-        // Most people use the device that they got last.
+        // Usually pick the customer's newest device.
         let newest = customer.devices.len() - 1;
         let chosen = if self.random.random_bool(0.75) {
             newest

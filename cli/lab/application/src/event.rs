@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use records::Record;
 use serde::{Deserialize, Serialize};
 
-/// What was observed of one run of an application.
+/// The recorded Kafka traffic and faults from one run of the application under test.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History {
     pub expectations: Expectations,
@@ -14,17 +14,18 @@ pub struct History {
     pub entries: Vec<Entry>,
 }
 
-/// What the checker needs to know about the experiment.
+/// The experiment settings, such as input and output topics, against which the application's
+/// traffic is checked.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Expectations {
     /// The wall clock time at which `at_us` is 0.
     pub start_unix_ms: i64,
-    /// The topic to which the lab produces.
+    /// The application's input topic, which the lab fills with test records.
     pub input: Option<String>,
     /// The topic that must get one record for each input record, with the same key.
     pub output: Option<String>,
-    /// Findings that do not fail the run.
+    /// The kinds of anomaly, such as duplicates, that are reported but do not fail the run.
     pub allow: Vec<FindingKind>,
     pub write_gap_ms: Option<u32>,
     pub read_gap_ms: Option<u32>,
@@ -69,7 +70,7 @@ pub type Digest = u64;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
-    /// The first request of a connection.
+    /// The application sent its first request on a new connection.
     Connect { connection: u64, client_id: String },
     /// A produced batch, recorded when its outcome became known.
     Produce(Produce),
@@ -90,7 +91,7 @@ pub enum Event {
     Fault { what: String },
     /// The lab killed or stopped the application.
     Stop,
-    /// A whole partition, read after the application had stopped.
+    /// The contents of a partition, read after the application under test had stopped.
     Log(Log),
     /// The run cannot be fully checked, for example because a consumer group bypassed the recording
     /// proxy.

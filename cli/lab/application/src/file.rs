@@ -17,7 +17,7 @@ struct Header {
     application: Expectations,
 }
 
-/// Whether a file that begins with `start` is the history of an application.
+/// Whether a file that begins with `start` holds an application's recorded Kafka traffic.
 pub fn is_history(start: &[u8]) -> bool {
     let start = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start).trim_ascii_start();
     start.strip_prefix(b"{").is_some_and(|it| it.trim_ascii_start().starts_with(b"\"application\""))

@@ -25,7 +25,7 @@ struct State {
     progress: Progress,
 }
 
-/// What the application has done so far.
+/// The application's produce, consume and transaction progress, as seen by the recording proxy.
 #[derive(Debug, Default)]
 pub struct Progress {
     pub has_connected: bool,
@@ -39,7 +39,7 @@ pub struct Progress {
     pub acknowledged_us: BTreeMap<String, u64>,
     /// When a transaction last committed. 0 if one has begun but none has committed yet.
     pub last_committed_us: Option<u64>,
-    /// The producer ID and the topics of each transaction.
+    /// A (producer ID, topic) pair for each topic that an open transaction has written to.
     open_transactions: BTreeSet<(i64, String)>,
     /// When each Produce request in flight was sent, by connection and correlation ID.
     pub(crate) in_flight: BTreeMap<(u64, i32), u64>,
@@ -66,7 +66,8 @@ impl Progress {
         self.positions.values().all(|it| position(it) >= it.input)
     }
 
-    /// Whether a batch has failed, or was sent before `at_us`, and has not been acknowledged since.
+    /// Whether a failed batch still awaits a successful retry, or a Produce request sent before
+    /// `at_us` is still in flight.
     pub fn has_pending_writes(&self, at_us: u64) -> bool {
         !self.retrying.is_empty() || self.in_flight.values().any(|sent_us| *sent_us < at_us)
     }

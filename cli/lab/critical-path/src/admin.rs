@@ -13,7 +13,7 @@ pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
         Event::RequestForwarded { position, took_us } => Some((it, position, took_us)),
         _ => None,
     });
-    // Skip the last response before the outage, which clock error may place inside it.
+    // Ignore responses just after the outage's start: they may precede it, given the clock error.
     let mut completed = completed.filter(|(it, ..)| outage.from_us + CLOCK_ERROR_US < it.at_us);
     let Some((response, position, took_us)) = completed.next() else { return path.finish() };
     let commit = events.iter().filter_map(Commit::of).find(|it| it.position == position);
@@ -31,8 +31,8 @@ pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
         );
     }
     path.skip_unrelated();
-    // Attribute the wait to the client only if the controller was unavailable. Otherwise the events
-    // do not show why earlier requests failed.
+    // Attribute the time before the successful request to the client only if the controller was
+    // unavailable. Otherwise the server events do not show why earlier requests failed.
     let phase = if was_unavailable { Phase::Client } else { Phase::Unexplained };
     let received = "received the request that succeeded";
     path.step(phase, response.at_us.saturating_sub(took_us), &response.server, &received, &[]);

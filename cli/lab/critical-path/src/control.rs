@@ -28,7 +28,8 @@ impl<'a> Commit<'a> {
         Some(Self { recorded, position: *position, causes, began_us, decided_us })
     }
 
-    /// Adds the steps from a command's arrival at the controller to its metadata commit.
+    /// Extends an outage's critical path with the controller's work on this batch: queueing,
+    /// generating the metadata records and committing them.
     pub(crate) fn add_to(&self, path: &mut Builder, events: &[Recorded]) {
         // Add the wait for the previous metadata batch: the controller commits one at a time.
         let earlier = of_server(events, self.recorded.server, self.began_us);

@@ -55,7 +55,7 @@ impl Phase {
     }
 }
 
-/// A stall that a client observed.
+/// An interval after a fault in which a client's requests made no progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Outage {
     /// When the fault was injected.
@@ -133,8 +133,8 @@ impl Builder {
         self.step(phase, end.at_us, &end.server, &end.event, settings);
     }
 
-    /// Adds a step that ends at `at_us`. Skips it if it ended before the previous step, because it
-    /// then ran in parallel and delayed nothing.
+    /// Appends a step that ends at `at_us` to the outage's critical path. Ignores a step that ended
+    /// before the previous one, because it ran in parallel and delayed nothing.
     pub(crate) fn step(
         &mut self,
         phase: Phase,
@@ -160,7 +160,7 @@ impl Builder {
         self.now_us = to_us;
     }
 
-    /// Whether the last step ended within an interval.
+    /// Whether the critical path so far ends within `from_us..to_us`, allowing for clock error.
     pub(crate) fn is_during(&self, from_us: u64, to_us: u64) -> bool {
         (from_us.saturating_sub(CLOCK_ERROR_US)..to_us).contains(&self.now_us)
     }

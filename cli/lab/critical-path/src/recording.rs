@@ -1,4 +1,4 @@
-//! The events of all servers on one clock.
+//! The events that all servers recorded, with their timestamps converted to a common clock.
 
 use std::fmt;
 

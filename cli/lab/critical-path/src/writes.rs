@@ -30,8 +30,8 @@ pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -
     let append = progress.iter().find(|it| matches!(it.event, Event::FirstAppend { .. }));
     let advances =
         progress.iter().filter(|it| matches!(it.event, Event::HighWatermarkAdvanced { .. }));
-    // The failover does not explain a stall that began after the partition had committed new
-    // records.
+    // Leave the stall unexplained if the partition had already committed new records after the
+    // failover when the stall began.
     let has_recovered = |it: &&Recorded| {
         append.is_some_and(|append| append.at_us <= it.at_us)
             && it.at_us + CLOCK_ERROR_US < outage.from_us
@@ -77,8 +77,8 @@ impl<'a> Change<'a> {
             || self.is_election() && self.before.leader == Some(broker)
     }
 
-    /// Scores how well a controller command explains this change: 0 not at all, 1 plausibly, 2 if
-    /// it names a broker whose role changed.
+    /// Scores how well the controller command `cause` explains this leader or ISR change: 0 not at
+    /// all, 1 plausibly, 2 if the command names a broker whose role changed.
     fn fit(&self, cause: Cause) -> u8 {
         match cause {
             Cause::Fence { broker }

@@ -127,7 +127,7 @@ fn synced(descriptor: c_int) -> Option<u64> {
     std::str::from_utf8(text.get(..usize::try_from(read).ok()?)?).ok()?.parse().ok()
 }
 
-/// Records the synced length. Has no effect on a file system without extended attributes.
+/// Stores a file's synced length in an extended attribute, if the file system supports them.
 fn note_synced(descriptor: c_int, length: u64) {
     let text = length.to_string();
     // SAFETY: the name is NUL-terminated, and the length passed is that of the value.
@@ -186,8 +186,8 @@ fn cut(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
     result
 }
 
-// Each function has the signature and the contract of the one that it replaces, and hands the
-// caller's arguments to the kernel as they are.
+// The functions below override libc's. Each keeps the original's signature and safety contract, and
+// passes its arguments to the kernel unchanged.
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(file: c_int, from: *const c_void, length: size_t) -> ssize_t {

@@ -52,8 +52,8 @@ fn find_lost(
     verdict: &mut Verdict,
 ) {
     let log_starts = history.log_starts();
-    // For each partition, the highest log position that was certainly read. A duplicated value
-    // counts at its first position.
+    // Find the highest log position that consumers certainly read in each partition. For a
+    // duplicated record, use the position of its first copy.
     let bounds: Vec<Option<u32>> = keys
         .iter()
         .map(|key| key.values.values().filter(|version| version.read).filter_map(|v| v.first).max())

@@ -37,13 +37,14 @@ pub enum Outcome {
     Fail,
 }
 
-/// Whether the history ends with a read of every partition from beginning to end.
+/// Whether the recorded operations end with a read of every partition from beginning to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FinalRead {
     /// Every partition was read in full. A committed record that this read misses is lost, even if
     /// it was read earlier.
     Complete,
-    /// There was no complete final read, so only gaps below the highest record read count as lost.
+    /// The topic was not fully read back at the end, so a missing record counts as lost only if a
+    /// later record of its partition was read.
     Partial,
 }
 
@@ -67,7 +68,7 @@ pub struct Poll {
     pub rebalanced: bool,
     /// The offset and value of each polled record.
     pub records: Vec<(i64, Value)>,
-    /// When the last record arrived, if that was recorded.
+    /// When the poll's last record reached the consumer, if that time was recorded.
     pub received_us: Option<u64>,
 }
 
@@ -84,9 +85,9 @@ pub struct Span {
 /// One step of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// A send of the transaction.
+    /// A record produced within the transaction.
     Send(Send),
-    /// A poll of the transaction.
+    /// A consumer poll made within the transaction.
     Poll(Vec<Poll>),
     /// The transaction commits the offsets of its polls for this consumer group.
     Offsets(String),
@@ -114,7 +115,7 @@ pub enum Action {
         key: Key,
         /// The last stable offset.
         stable: i64,
-        /// The high watermark, listed before the last stable offset.
+        /// The partition's high watermark, which the client queried before the last stable offset.
         end: i64,
     },
     /// Retention has deleted a partition's records below this offset, as the topic's settings

@@ -23,7 +23,8 @@ struct Log<'a> {
     /// The sorted log positions of the records that a consumer must not skip. Omits records that no
     /// consumer read, which are reported as lost instead.
     required: Vec<usize>,
-    /// Whether a member of the group received the record, or was already reported for skipping it.
+    /// For each record of the log, whether a group member received it or was already reported for
+    /// skipping it.
     delivered: Vec<bool>,
 }
 

@@ -14,7 +14,7 @@ const EXAMPLES_MAX: usize = 5;
 pub struct Finding {
     /// The number of occurrences of the anomaly.
     pub count: u64,
-    /// Descriptions of the first occurrences.
+    /// Descriptions of the anomaly's first occurrences.
     pub examples: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ pub struct Missing {
     pub value: Value,
 }
 
-/// The overall result for a history.
+/// The consistency checker's overall result: pass, fail or unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Judgement {
@@ -53,7 +53,7 @@ pub enum Judgement {
     Unknown,
 }
 
-/// The checker's full result for a history.
+/// The consistency checker's result: the overall verdict, record counts and anomalies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     /// The overall result, derived from the anomalies found.

@@ -8,7 +8,8 @@ use std::collections::HashMap;
 
 use super::{Action, FinalRead, History, Key, Operation, Outcome, Value, Verdict};
 
-/// What is known about one record value in one partition.
+/// The offsets and log positions at which one record value was observed in a partition, and the
+/// operations that wrote and read it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Version {
     /// The operation that produced the value, as an index into the history.
@@ -43,8 +44,8 @@ pub(super) struct KeyVersions {
     /// The observed offsets in ascending order, with the same indexes as `order`.
     pub slots: Vec<Slot>,
     evidence: Vec<(i64, Value)>,
-    /// How many leading (offset, value) pairs in `evidence` were observed by consumers. These pairs
-    /// are sorted.
+    /// The length of the sorted prefix of `evidence` that holds the (offset, value) pairs from
+    /// consumer polls.
     polled: usize,
 }
 

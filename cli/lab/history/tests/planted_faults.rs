@@ -92,7 +92,7 @@ fn lose_the_tail(history: &mut History, random: &mut StdRng) {
     records_of(history, key).for_each(|records| records.retain(|record| record.0 < offset));
 }
 
-/// The start of a partition was read by earlier readers, but is missing from the final read.
+/// Removes a partition's first records from the end-of-run read, although other consumers saw them.
 fn lose_what_was_read(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     let last = FIRST_READER + READERS - 1;

@@ -15,18 +15,18 @@ pub struct Application {
     /// Topics to create in addition to `input` and `output`.
     #[serde(deserialize_with = "one_or_more")]
     pub topics: Vec<String>,
-    /// The topic to which the lab produces.
+    /// The application's input topic, which the lab fills with test records.
     pub input: Option<String>,
     /// The value of each input record, in which `{n}` is its number.
     pub input_value: Option<String>,
     /// The topic that must get one record for each input record, with the same key.
     pub output: Option<String>,
-    /// A shell command that checks the effects outside Kafka.
+    /// A shell command that checks the application's side effects outside Kafka.
     pub verify: Option<String>,
-    /// Findings that do not fail the run.
+    /// The kinds of anomaly, such as duplicates, that are reported but do not fail the run.
     #[serde(deserialize_with = "one_or_more")]
     pub allow: Vec<FindingKind>,
-    /// The port of the first bootstrap address. 0 is any free port.
+    /// The port of the first bootstrap address that the application is given. 0 picks a free port.
     pub port: u16,
     /// The simulated region in which the application runs.
     pub region: Option<String>,

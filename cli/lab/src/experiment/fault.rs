@@ -56,7 +56,8 @@ impl Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SwitchStep {
-    /// The metadata store to switch to has been chosen.
+    /// The first step of a switch between ZooKeeper and raft: the target metadata store has been
+    /// chosen.
     Planned,
     /// The new metadata store has a leader, which is copying the metadata from the old store.
     Copying,
@@ -104,7 +105,8 @@ pub enum Act {
     },
     /// A disk fault. If the server exits because of it, it is started again afterwards.
     Disk(Disk),
-    /// A power failure: SIGKILL, and unsynced data is lost; started again afterwards.
+    /// Simulates a power failure: kills the target, discards its unsynced data, and restarts it
+    /// when the fault ends.
     Unplug,
     /// Kills the broker, flips one bit in its log of the partition, and restarts it afterwards.
     Flip,
@@ -143,7 +145,7 @@ pub enum Disk {
     ReadOnly,
     /// Every write and every sync fails.
     Failing,
-    /// Every write and every sync takes longer.
+    /// Every disk write and sync is delayed.
     Slow {
         /// The latency added to each disk write and sync.
         delay_ms: u32,
@@ -266,7 +268,8 @@ const ACTS: &str = "kill, stop, pause, restart, cut, delay, throttle, disk, unpl
 const SECONDS_MAX: f64 = 24.0 * 3600.0;
 
 impl Form {
-    /// The disk fault that `is` and `delay_ms` specify.
+    /// Builds a disk fault from the experiment file's `is` key (such as `is = "full"`) and
+    /// `delay_ms`.
     fn disk_is(&self) -> Result<Disk, String> {
         Ok(match (self.is, self.delay_ms) {
             (None, _) => {
@@ -283,7 +286,8 @@ impl Form {
         })
     }
 
-    /// The fault's targets and its single action.
+    /// Extracts the fault's targets and action. Fails unless exactly one action key, such as
+    /// `kill`, is set.
     fn act(&mut self) -> Result<(Vec<FaultTarget>, Act), String> {
         let disk = self.disk.as_ref().map(|_| self.disk_is()).transpose()?.unwrap_or(Disk::Full);
         let delay = Act::Delay {
@@ -321,7 +325,7 @@ impl Form {
         }
     }
 
-    /// An error message if a setting does not apply to this action.
+    /// Returns an error message if the fault sets a key that does not apply to its action `act`.
     fn stray(&self, act: Act) -> Option<&'static str> {
         let slow = act == Act::Disk(Disk::Slow { delay_ms: self.delay_ms.unwrap_or(0) });
         let delay = matches!(act, Act::Delay { .. });

@@ -26,7 +26,7 @@ pub enum FaultTarget {
     TransactionCoordinator,
     /// The active controller.
     ActiveController,
-    /// A controller that would take over.
+    /// A standby controller: one that is not the active controller.
     StandbyController,
     /// The leader of the ZooKeeper ensemble.
     ZooKeeperLeader,

@@ -146,7 +146,7 @@ fn set(table: &mut Table, key: &str, value: &Value) -> Result<(), String> {
     })
 }
 
-/// A value from the command line, with the type that it would have in a file.
+/// Parses a command-line value as the TOML type that it would have in an experiment file.
 fn typed(text: &str) -> Value {
     let number = text.parse().map(Value::Integer).or_else(|_| text.parse().map(Value::Float));
     number.or_else(|_| text.parse().map(Value::Boolean)).unwrap_or_else(|_| text.into())

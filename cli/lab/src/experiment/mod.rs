@@ -53,7 +53,7 @@ pub struct Experiment {
     /// The failure detection timeouts.
     #[serde(default)]
     pub timeouts: Timeouts,
-    /// Whether the file or an override sets `timeouts`.
+    /// Whether the experiment file or a command-line override sets `timeouts` explicitly.
     #[serde(skip)]
     pub names_timeouts: bool,
     /// The size and settings of the cluster.
@@ -108,12 +108,13 @@ pub enum Measure {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Timeouts {
-    /// Each system's defaults: 9 s with raft, 18 s with ZooKeeper.
+    /// Each system keeps its default broker session timeout: 9 s with raft, 18 s with ZooKeeper.
     Default,
-    /// The timeouts of `janus up` for Janus; defaults for other systems.
+    /// Janus uses the short failure detection timeouts of `janus up`. Other systems keep their
+    /// defaults.
     #[default]
     Responsive,
-    /// 3 s for brokers and controllers in all systems.
+    /// Every system under test uses a 3 s failure detection timeout for brokers and controllers.
     Equal,
 }
 
@@ -154,7 +155,7 @@ pub struct Limits {
     /// The longest read stall allowed for the consumer group. Defaults to `read_gap_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_gap_ms: Option<u32>,
-    /// The longest time without a successful administrative request.
+    /// The longest time allowed without a successful admin request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_gap_ms: Option<u32>,
     /// The limit on the p99 write latency during the faults.
@@ -213,7 +214,7 @@ impl Experiment {
         self.load.validate()
     }
 
-    /// The random seed of a repeat.
+    /// The random seed for one repetition of the experiment.
     pub(crate) fn seed_of(&self, repeat: u32) -> u64 {
         self.seed.wrapping_mul(1_000_003).wrapping_add(repeat.into())
     }

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, de};
 use toml::Value;
 
-/// Properties by name. A file may omit the quotes around names and values.
+/// Kafka properties by name. An experiment file may omit the quotes around names and values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Properties(pub BTreeMap<String, String>);
 

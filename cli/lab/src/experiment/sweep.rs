@@ -33,7 +33,7 @@ pub enum Metric {
     ReadGap,
     /// The longest time without a successful admin request.
     AdminGap,
-    /// From the end of the last fault until the cluster was healthy.
+    /// The time from the end of the last fault until the cluster was healthy.
     Recovery,
     /// Acknowledged records that are missing.
     Lost,

@@ -129,7 +129,8 @@ impl Evidence<'_> {
         self.run.sends.iter().map(|log| lock(log).outcomes.len() as u64).sum()
     }
 
-    /// Builds the history, with one process ID per client and the partition indexes as keys.
+    /// Builds the checker's input: all client operations, with one process ID per client and
+    /// partitions identified by index.
     pub(super) fn into_history(self) -> History {
         let mut history = History::new();
         for partition in 0..self.run.partitions {

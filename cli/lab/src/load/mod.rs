@@ -195,7 +195,7 @@ pub struct LoadReport {
     pub redelivered: u64,
     /// Records of earlier runs on the same topic, which were skipped.
     pub of_other_runs: u64,
-    /// Whether everything was read back to its end.
+    /// Whether the end-of-run verification read reached the end of every partition.
     pub final_read_complete: bool,
     /// One error message for each producer that stopped with a fatal error.
     pub stopped: Vec<String>,
@@ -346,7 +346,7 @@ impl Load {
         self.retention = retention;
     }
 
-    /// The clock by which everything is measured.
+    /// The monotonic clock that timestamps the workload's sends, acknowledgements and reads.
     pub fn clock(&self) -> RunClock {
         self.run.clock
     }
@@ -505,8 +505,8 @@ async fn final_read(
     let topic = options.topic.clone();
     let limit = Duration::from_millis(u64::from(options.final_read_timeout_ms));
     let mut log = ReadLog::new(Role::Final, run);
-    // The checker treats the history's last reader as the final read, so log this one even if it
-    // reads nothing.
+    // Record this consumer's assignment even if it reads nothing, because the checker takes the
+    // last recorded consumer as the one that read the whole topic.
     log.push(Action::Assign(first_offsets.keys().map(|partition| *partition as Key).collect()));
     if run.abandoned.load(Ordering::Relaxed) {
         return Ok((log, ReadEnd::Complete));

@@ -12,13 +12,14 @@ const MAGIC: [u8; 8] = *b"janusLAB";
 /// sequence`.
 const PRODUCER_STEP: u64 = 1_000_000_000_000;
 
-/// The exclusive upper bound on produced values. Unrecognized records map to values from here on.
+/// The exclusive upper bound on the record values that the workload produces. Values from this one
+/// up identify corrupt or unrecognized records.
 const VALUE_MAX: u64 = 1 << 62;
 
 /// A decoded record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Payload {
-    /// A record of this run.
+    /// A record that the current workload run produced.
     Ours { value: Value, intended_us: u64 },
     /// A record of another run on the same topic.
     OtherRun,

@@ -19,7 +19,7 @@ use super::payload::{Payload, decode};
 use super::settings::{self, AUTO_COMMIT, COMMIT_INTERVAL};
 use super::{LoadOptions, Run, evidence};
 
-/// The maximum number of records in one poll operation of the history.
+/// The maximum number of records that are logged as one poll operation for the checker.
 const OPERATION_RECORDS_MAX: usize = 1000;
 
 const FIRST_READER: u32 = 1000;

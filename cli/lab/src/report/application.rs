@@ -27,7 +27,7 @@ pub struct ApplicationReport {
     pub about: String,
     /// The verdict of all repeats.
     pub verdict: Judgement,
-    /// The repeats, in execution order.
+    /// The result of each repetition of the experiment, in execution order.
     pub runs: Vec<ApplicationRun>,
     /// Whether some repeats were not run.
     pub interrupted: bool,

@@ -14,7 +14,7 @@ const TOLD_MAX: usize = 50;
 
 /// The accumulated results of running one fault experiment many times.
 pub struct Campaign {
-    /// The results so far.
+    /// The report on the repetitions completed so far.
     pub report: Report,
     /// The planned number of repeats per mode.
     pub planned: u32,

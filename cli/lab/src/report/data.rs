@@ -41,7 +41,7 @@ pub struct Report {
     pub limits: Limits,
     /// The aggregated results of each system, starting with Janus's two modes.
     pub systems: Vec<SystemReport>,
-    /// Records that violate a guarantee.
+    /// The acknowledged records that were lost.
     pub offending: Vec<OffendingOf>,
     /// The cluster events of the repeat in which the most records violated a guarantee.
     pub events: Vec<Event>,
@@ -92,7 +92,7 @@ pub struct Run {
     pub system_id: String,
     /// The repeat number, starting at 1.
     pub repeat: u32,
-    /// Identifies the build of the servers.
+    /// A digest of the Janus server binaries that were tested.
     #[serde(default)]
     pub build: String,
     /// The random seed of the whole run.
@@ -122,7 +122,7 @@ pub struct Run {
     /// admin requests.
     #[serde(default)]
     pub outage_ms: Option<f64>,
-    /// From the end of the last fault until every replica was in sync.
+    /// The time from the end of the last fault until every replica was in sync.
     #[serde(default)]
     pub complete_ms: Option<f64>,
     /// How often a broker that had not failed lost its leadership.
@@ -134,7 +134,8 @@ pub struct Run {
     /// The command that runs only this repeat, if it did not pass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// What the consumer group observed. `null` without a group.
+    /// The consumer group's stall, rebalances and redeliveries. `null` if the workload has no
+    /// group.
     #[serde(default)]
     pub group: Option<Group>,
     /// Each kind of anomaly that was found, with its evidence.
@@ -167,9 +168,9 @@ pub struct SystemReport {
     pub read_gap_ms: Vec<f64>,
     /// The longest stall of admin requests in each repeat.
     pub admin_gap_ms: Vec<f64>,
-    /// From the end of the fault until every replica was in sync.
+    /// For each repetition, the time from the end of the fault until every replica was in sync.
     pub complete_ms: Vec<f64>,
-    /// The median repeat, ranked by longest stall.
+    /// Details of the repetition whose longest stall is the median across all repetitions.
     pub median: Option<MedianRepeat>,
     /// The write stalls of each partition, aggregated over the repeats.
     pub partitions: Vec<PartitionReport>,
@@ -177,10 +178,10 @@ pub struct SystemReport {
     pub checks: Checks,
     /// Whether the checker detected a deliberately removed record in the first repeat.
     pub judge: Judge,
-    /// The number of repeats in which the checker detected deliberately removed records, and the
-    /// number tested.
+    /// The checker's self-test results, as (passed, attempted). Each self-test removes a record and
+    /// expects it to be reported as lost.
     pub noticed: (usize, usize),
-    /// The servers' resource usage in the median repeat.
+    /// The servers' resource usage in the repetition with the median stall.
     pub cost: Cost,
     /// The duration of the fault-induced stall in each repeat.
     #[serde(default)]
@@ -206,10 +207,10 @@ pub struct SystemReport {
     pub replayed: Option<Replayed>,
 }
 
-/// The repeat that the report shows as per-server timelines.
+/// The repetition of the experiment that the report plays back as per-server timelines.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Replayed {
-    /// The repeat's number.
+    /// Which repetition of the experiment this is, starting at 1.
     pub repeat: u32,
     /// Each server's timeline of events, which the HTML report plays back.
     pub replay: Replay,
@@ -219,10 +220,10 @@ pub struct Replayed {
     pub critical_path: Option<CriticalPath>,
 }
 
-/// The median repeat, ranked by longest stall, which the report shows in detail.
+/// The repetition whose longest stall is the median across all repetitions. The report charts it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MedianRepeat {
-    /// The repeat's number.
+    /// Which repetition of the experiment this is, starting at 1.
     pub repeat: u32,
     /// A description of the repeat's first fault.
     pub what: String,
@@ -265,7 +266,7 @@ pub struct MedianAndWorst {
 /// A record that violates a guarantee, with its system and repeat.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OffendingOf {
-    /// The system's id.
+    /// The ID of the system under test, such as `raft` or `kafka-4.3`.
     pub system: String,
     pub repeat: u32,
     #[serde(flatten)]

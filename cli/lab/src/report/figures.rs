@@ -141,7 +141,7 @@ fn seconds(scale: Scale) -> Vec<(f64, String)> {
         .collect()
 }
 
-/// A time axis that spans the median repeats of all systems.
+/// A time axis wide enough for every system's plotted repetition, the one with the median stall.
 fn whole(systems: &[(&SystemReport, &MedianRepeat)]) -> Scale {
     let mut scale = Scale::linear(0.0, 1.0);
     for (_, repeat) in systems {
@@ -153,8 +153,8 @@ fn whole(systems: &[(&SystemReport, &MedianRepeat)]) -> Scale {
     scale
 }
 
-/// Acknowledgements by arrival time, which shows the outage and then the backlog. One strip for
-/// each system.
+/// Plots acknowledged records per second, one chart per system. Counting by arrival time shows the
+/// outage and then the backlog.
 pub(super) fn throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: u32) -> Markup {
     let scale = whole(systems);
     let rates = systems.iter().flat_map(|(_, repeat)| &repeat.timeline.acked_per_s);

@@ -44,7 +44,8 @@ fn export(page: &Path, parts: &[Part<'_>]) -> Result<()> {
     write_text(&page.with_file_name("junit.xml"), &export::junit(parts))
 }
 
-/// Exports runs that are in the subdirectories of `directory`, each under its subdirectory's name.
+/// Writes one CSV and one JUnit file for the runs in the subdirectories of `directory`. Each run is
+/// named after its subdirectory.
 pub fn export_all<'a>(directory: &Path, reports: impl Iterator<Item = &'a Report>) -> Result<()> {
     let part = |report: &'a Report| {
         let name = report.report.parent().and_then(|it| it.file_name()?.to_str());

@@ -32,7 +32,7 @@ fn stored_cycle(verdict: &str, read_back: bool) -> Value {
     })
 }
 
-/// Saves a repeat, reads it as `--resume` does, and writes the report.
+/// Saves one repetition's result, reloads it as `--resume` does, and writes the report.
 fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut Cycle)) -> Report {
     let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
     let options = json!({ "experiment": "mine", "seed": 7, "timeouts": "responsive" });

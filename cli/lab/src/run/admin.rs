@@ -15,7 +15,8 @@ use crate::publisher::{RunClock, lock};
 const INTERVAL_US: u64 = 50_000;
 /// The timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The config key to alter. It does not affect the experiment.
+/// The topic config that is altered to probe metadata availability. Its value does not affect the
+/// experiment.
 const KEY: &str = "file.delete.delay.ms";
 const FIRST_VALUE: u64 = 60_001;
 
@@ -89,7 +90,7 @@ impl Requests {
         Self { clock, bootstrap, topic, gaps, writes, asking }
     }
 
-    /// Starts a new measurement interval.
+    /// Starts a new interval in which to measure the longest stall of admin requests.
     pub(super) fn mark(&self) {
         lock(&self.gaps).mark("fault", self.clock.now_us());
     }

@@ -10,7 +10,7 @@ use crate::experiment::{Experiment, Profile};
 use crate::load::{LoadOptions, settings};
 use crate::system::{System, Timeout};
 
-/// Everything that the lab chose for one system and that affects its results.
+/// The faults, timeouts, workload and settings with which one system was tested.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conditions {
     /// The faults of the experiment, with their times.

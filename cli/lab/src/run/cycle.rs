@@ -30,7 +30,7 @@ pub struct Cycle {
     /// The end time, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub ended_ms: i64,
-    /// Identifies the build of the servers. Empty for systems other than Janus.
+    /// A digest of the Janus server binaries that were tested. Empty for other systems.
     #[serde(default)]
     pub build: String,
     /// Whether this repetition of the experiment passed, failed or was inconclusive.
@@ -39,7 +39,7 @@ pub struct Cycle {
     pub reasons: Vec<String>,
     /// The number of acknowledged records.
     pub acknowledged: u64,
-    /// Whether every partition was read to its end afterwards.
+    /// Whether every partition was read back to its end after the workload stopped.
     pub read_back: bool,
     /// The violations that the checkers found.
     pub checks: Checks,
@@ -61,7 +61,7 @@ pub struct Cycle {
     pub judge: Judge,
     /// The resource usage of the servers.
     pub cost: Cost,
-    /// The records that violate a guarantee.
+    /// The acknowledged records that were lost.
     pub offending: Vec<Offending>,
     /// What happened in the cluster, in order.
     pub events: Vec<Event>,
@@ -78,7 +78,8 @@ pub struct Cycle {
     /// How often a broker that had not failed lost its leadership.
     #[serde(default)]
     pub false_failovers: Option<u64>,
-    /// What the consumer group observed. `null` without a group.
+    /// The consumer group's stall, rebalances and redeliveries. `null` if the workload has no
+    /// group.
     #[serde(default)]
     pub group: Option<Group>,
     /// Each kind of anomaly that was found, with its evidence.
@@ -120,7 +121,7 @@ pub struct Anomaly {
     pub kind: String,
     /// The number of occurrences of the anomaly.
     pub count: u64,
-    /// The first occurrences.
+    /// Descriptions of the anomaly's first occurrences.
     pub examples: Vec<String>,
 }
 
@@ -191,7 +192,7 @@ pub struct Checks {
     pub phantom: u64,
     /// The number of offsets at which different records were observed.
     pub inconsistent: u64,
-    /// Consumers that skipped records.
+    /// The number of times that consumers skipped records.
     pub skipped: u64,
     /// Groups whose committed offset decreased.
     pub committed_back: u64,
@@ -213,7 +214,8 @@ pub struct Gaps {
     pub read_ms: f64,
     /// The longest time between two successful admin requests.
     pub admin_ms: f64,
-    /// From the end of the last fault until every replica was in sync. `null` if it never was.
+    /// The time from the end of the last fault until every replica was in sync. `null` if that
+    /// never happened.
     pub complete_ms: Option<f64>,
 }
 
@@ -233,7 +235,8 @@ pub struct Phases {
     pub commit: Option<f64>,
     /// The time that the leader change took to reach the new leader.
     pub publish: Option<f64>,
-    /// The rest of the outage, up to the first acknowledgement. `critical_path` breaks it down.
+    /// The outage time not covered by the other phases, up to the first acknowledged write.
+    /// `critical_path` breaks it down.
     pub first_ack: Option<f64>,
 }
 
@@ -368,7 +371,7 @@ pub struct Share {
 /// An acknowledged record that is missing from the log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Offending {
-    /// The kind of violation: `lost`.
+    /// The kind of violation, which is always `lost`.
     pub kind: String,
     pub partition: i32,
     /// The offset that the broker acknowledged for the lost record.

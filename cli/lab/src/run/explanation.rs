@@ -33,8 +33,9 @@ impl CriticalPath {
             Measure::Admin => (critical_path::of_admin_requests(events, outage), None),
             _ => (critical_path::of_writes(events, partition, outage), Some(partition.index)),
         };
-        // Pick the client settings that bound the wait. If a timeout detected the failure, the
-        // broker left its connections open, so clients also had to time out.
+        // Pick the client settings to report as limiting the client's share of the outage. If a
+        // timeout detected the failure, the broker's connections stayed open, so clients also had
+        // to time out.
         let settings = match path.of(Phase::Detect).any(|it| !it.settings.is_empty()) {
             true => ["socket.timeout.ms", "topic.metadata.refresh.interval.ms"],
             false => ["retry.backoff.max.ms", "reconnect.backoff.max.ms"],
@@ -51,8 +52,8 @@ impl CriticalPath {
         }
     }
 
-    /// Adds `linger.ms` and `transaction_ms` to the settings of the `Client` phase, because they
-    /// delay sends.
+    /// Adds `linger.ms` and `transaction_ms` to the settings listed as limiting the client's share
+    /// of the outage, because both delay sends.
     pub(super) fn with_batching(mut self, conditions: &Conditions) -> Self {
         let linger_ms = conditions.producer.get("linger.ms").and_then(|it| it.parse().ok());
         let transaction_ms = conditions.workload.get("transaction_ms").map(|it| f64::from(*it));

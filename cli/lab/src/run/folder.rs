@@ -34,7 +34,7 @@ use history::{FinalRead, History};
 const LOG_BYTES_MAX: u64 = 4 << 20;
 /// The zstd level. Histories are repetitive text, so the fastest level is good enough.
 const COMPRESSION: i32 = 1;
-/// The file name suffix of a history whose final read was incomplete.
+/// The file name suffix of a saved operation history if the topic could not be fully read back.
 const PARTIAL: &str = "-partial";
 
 /// The options that must match when a run is resumed.
@@ -183,7 +183,8 @@ impl Folder {
         Ok(cycle)
     }
 
-    /// Saves a repeat. The result is written last, because it marks the repeat as complete.
+    /// Saves one repetition's result and client operations. The result file is written last,
+    /// because it marks the repetition as complete.
     pub(super) fn keep(&self, cycle: &Cycle, history: Option<&History>, whole: bool) -> Result<()> {
         if let Some(history) = history {
             let part = if whole { "" } else { PARTIAL };
@@ -282,7 +283,8 @@ pub(crate) fn read_experiment(folder: &Path) -> Result<Experiment> {
     Ok(experiment)
 }
 
-/// Reads a history, compressed or not. Also returns whether its final read was complete.
+/// Reads a file of recorded client operations, compressed or not. Also returns whether they end
+/// with a complete read of the topic.
 pub fn read_history(path: &Path) -> Result<(History, FinalRead)> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let read = || -> Result<History> { Ok(history::read(open_history(path)?)?) };
@@ -291,7 +293,8 @@ pub fn read_history(path: &Path) -> Result<(History, FinalRead)> {
     Ok((history, if partial { FinalRead::Partial } else { FinalRead::Complete }))
 }
 
-/// Reads the history of an application. `None` if the file has another kind of history.
+/// Reads the recorded Kafka traffic of a user's application. Returns `None` for another kind of
+/// file, such as the built-in workload's operations.
 pub fn read_application_history(path: &Path) -> Result<Option<application::event::History>> {
     let read = || -> Result<_> {
         let mut file = open_history(path)?;

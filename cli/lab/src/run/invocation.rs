@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The arguments of `janus lab run`. Paths are absolute, so the command works in any directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invocation {
-    /// A built-in name, or the saved copy of the experiment file.
+    /// The name of a built-in experiment, or the path of the saved experiment file.
     pub experiment: String,
     /// The value of `--mode`.
     pub mode: String,
@@ -52,7 +52,7 @@ fn quote(word: &str) -> String {
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }
-    // Only a NUL cannot be quoted, and no argument can contain one.
+    // Ignore the error: quoting fails only on a NUL byte, which no argument can contain.
     shlex::try_quote(word).map(String::from).unwrap_or_default()
 }
 

@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The assumed maximum delay until polling observes a leader change.
 const NOTICE_US: u64 = 2_000_000;
 
-/// A fault on one broker.
+/// A fault injected into one broker, used to tell expected failovers from false ones.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Hit {
     pub broker: i32,

@@ -74,14 +74,14 @@ pub struct Plan {
     /// The systems under test. Janus's raft and ZooKeeper modes alternate; any other system runs
     /// all its repetitions in a row.
     pub systems: Vec<Arc<dyn System>>,
-    /// The repeat numbers, starting at 1.
+    /// The numbers of the experiment's repetitions to run, counted from 1.
     pub repeats: Vec<u32>,
     /// The output directory.
     pub folder: Folder,
     /// Whether the limits apply only to Janus. Other systems are then measured for comparison.
     pub limits_only_janus: bool,
-    /// Whether to skip a system that does not support the experiment and still run the others. The
-    /// run's verdict is unknown whether or not they run.
+    /// Whether to run the remaining systems if one does not support the experiment. Either way,
+    /// such a run's verdict is unknown.
     pub runs_partially: bool,
     /// The command that reproduces the run.
     pub invocation: Invocation,
@@ -114,21 +114,21 @@ impl Plan {
 /// A progress event of a run.
 #[derive(Debug)]
 pub enum Moment<'a> {
-    /// A cluster is started.
+    /// A cluster under test is starting.
     Starts {
-        /// The system's name.
+        /// The name of the system under test.
         system: String,
     },
-    /// A progress message from a repeat.
+    /// A progress message from the running repetition of the experiment.
     Told {
-        /// The system's id.
+        /// The ID of the system under test, such as `raft` or `kafka-4.3`.
         system: &'a str,
         /// The repeat number, starting at 1.
         repeat: u32,
         /// The progress message to show to the user.
         what: &'a str,
     },
-    /// A repeat has finished.
+    /// One repetition of the experiment has finished.
     Ends(&'a Cycle),
     /// A repeat with the user's application has finished.
     ApplicationEnds(&'a application::ApplicationRun),
@@ -143,7 +143,7 @@ pub struct Results {
     pub took: Duration,
     /// The machine that the experiment ran on.
     pub host: Host,
-    /// The repeats, in execution order.
+    /// The result of each repetition of the experiment, in execution order.
     pub cycles: Vec<Cycle>,
     /// The name of each skipped system, with the reason.
     pub left_out: Vec<(String, String)>,

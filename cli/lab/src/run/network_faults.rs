@@ -70,7 +70,7 @@ impl<'a> NetworkFaults<'a> {
         self.apply(links);
     }
 
-    /// Returns whether the fault affected any traffic.
+    /// Heals network fault `number`. Returns whether it affected any traffic.
     pub(super) fn end(&mut self, number: usize) -> bool {
         let Some(Active { links, faults, bytes_before }) = self.active.remove(&number) else {
             return false;

@@ -57,7 +57,7 @@ impl Recording {
     }
 }
 
-/// The flight recorder data read from one server process.
+/// The events and replica states polled from one server process's in-memory event buffer.
 #[derive(Debug)]
 struct Process {
     /// The earliest and latest possible start of the server process, on the lab's clock. Each poll
@@ -68,7 +68,7 @@ struct Process {
     overflowed: bool,
 }
 
-/// Polls the servers' flight recorders until it is ended or dropped.
+/// Polls each server's in-memory event buffer until the collector is ended or dropped.
 pub(super) struct Collector {
     is_ending: Arc<AtomicBool>,
     task: JoinSet<Recording>,

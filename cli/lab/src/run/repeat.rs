@@ -56,7 +56,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// The maximum number of examples kept for each kind of anomaly.
 const EXAMPLES_MAX: usize = 5;
 
-/// One repeat of an experiment on one system.
+/// The inputs for running one repetition of an experiment on one system under test.
 pub(super) struct Repeat<'a> {
     pub system: &'a Arc<dyn System>,
     pub experiment: &'a Experiment,

@@ -45,7 +45,7 @@ pub struct Lane {
     pub faults: Vec<(f64, f64, String)>,
     /// The time and the description of each event.
     pub events: Vec<(f64, String)>,
-    /// Some of the times at which a controller received this broker's heartbeat.
+    /// A sample of the times at which a controller received this broker's heartbeats.
     pub heartbeats: Vec<f64>,
     /// Samples of this broker's replica: (time, is leader, leader epoch, log end offset, high
     /// watermark).

@@ -1,4 +1,4 @@
-//! The topology and settings of a repeat, as the cluster reports them.
+//! The server counts and topic configuration that the cluster under test reports.
 
 use std::collections::BTreeMap;
 

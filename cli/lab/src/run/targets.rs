@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 
-/// Resolves targets against the cluster and the repeat's topic.
+/// Resolves fault targets, such as `leader 0`, to servers by querying the cluster.
 #[derive(Clone, Copy)]
 pub(super) struct Targets<'a> {
     pub system: &'a Arc<dyn System>,

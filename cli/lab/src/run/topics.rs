@@ -45,7 +45,7 @@ impl Topics {
         }
     }
 
-    /// The test topic of a repeat.
+    /// The name of the test topic for one repetition of the experiment.
     pub(super) fn of_repeat(&self, repeat: u32) -> String {
         format!("lab-{}-{repeat}-{:08x}", self.name, self.run)
     }

@@ -355,7 +355,7 @@ impl System for Described {
     }
 }
 
-/// The start of what a command has printed.
+/// Reads up to `OUTPUT_BYTES_MAX` bytes of a shell command's captured output.
 fn printed(file: &NamedTempFile) -> Result<String> {
     let mut bytes = Vec::new();
     file.reopen()?.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;
@@ -380,7 +380,8 @@ mod tests {
     #[tokio::test]
     async fn a_command_ends_with_its_shell() {
         let directory = tempfile::tempdir().unwrap();
-        // The background process holds the shell's output open until the directory is removed.
+        // The command must return although its background process keeps the shell's output open.
+        // That process exits when the test directory is removed.
         let start = "while [ -e system.toml ]; do sleep 0.1; done &";
         let system = described(directory.path(), "Staging", start);
         let started = system.start(ServerId::broker(1));

@@ -48,8 +48,8 @@ impl Janus {
         let folder = folder.context("cannot create a temporary directory")?;
         let (session_ms, timeouts) = timeouts_of_janus(mode, experiment.timeouts);
         let session = experiment.cluster.session_timeout_ms.into_iter().flat_map(session_settings);
-        // In ZooKeeper mode the session timeout also detects a failed controller, so equal timeouts
-        // require a matching raft election timeout.
+        // With the `equal` preset, set the raft election timeout to the session timeout, which is
+        // what detects a failed controller in ZooKeeper mode.
         let equal = experiment
             .cluster
             .session_timeout_ms

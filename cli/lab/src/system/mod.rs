@@ -1,4 +1,4 @@
-//! The clusters that an experiment can break.
+//! The clusters into which an experiment can inject faults.
 //!
 //! All of them speak the Kafka protocol. Each has its own way to start, kill and pause servers
 //! (`janus`, `kafka`).
@@ -72,7 +72,7 @@ pub trait System: Send + Sync {
     /// The system's display name.
     fn name(&self) -> String;
 
-    /// The metadata mode, if it is Janus.
+    /// The metadata mode (raft or ZooKeeper) of a Janus cluster. `None` for other systems.
     fn mode(&self) -> Option<Mode>;
 
     /// The broker session timeout.
@@ -124,7 +124,7 @@ pub trait System: Send + Sync {
         None
     }
 
-    /// What the cluster reports about itself.
+    /// Queries the cluster for the state of its brokers and partitions.
     async fn status(&self) -> Result<Status> {
         Status::fetch(&self.bootstrap()?, None).await
     }
@@ -168,8 +168,8 @@ pub trait System: Send + Sync {
         bail!("{} does not support mode switching", self.name())
     }
 
-    /// The address at which each server's flight recorder can be read. Empty if the system has
-    /// none.
+    /// The address at which each server's flight recorder (its in-memory event buffer) can be read.
+    /// Empty if the system has none.
     fn recorders(&self) -> Vec<(ServerId, String)> {
         Vec::new()
     }
@@ -220,7 +220,7 @@ fn healthy(status: &Status) -> Result<(), String> {
     }
 }
 
-/// The signal with which a fault starts, if any.
+/// The signal to send to the target process to inject this kind of fault, if any.
 pub(crate) fn first_signal(act: Act) -> Option<Signal> {
     match act {
         Act::Kill | Act::Unplug | Act::Flip => Some(Signal::Kill),
@@ -251,8 +251,8 @@ fn timeouts_of_janus(mode: Mode, timeouts: Timeouts) -> (u32, Vec<(&'static str,
         Timeouts::Responsive => (3000, Vec::new()),
         Timeouts::Equal => (3000, [ELECTION, SESSION, ENSEMBLE].map(|key| (key, 3000)).to_vec()),
         Timeouts::Default => {
-            // Kafka's defaults. With ZooKeeper, a broker's liveness is that of its ZooKeeper
-            // session.
+            // Use Kafka's default broker session timeout. In ZooKeeper mode, that is the ZooKeeper
+            // session timeout.
             let session = if mode == Mode::ZooKeeper { 18_000 } else { 9000 };
             let brokers = [(SESSION, session), (HEARTBEAT, 2000), (ENSEMBLE, 18_000)];
             (session, brokers.into_iter().chain([(ELECTION, 1000)]).collect())

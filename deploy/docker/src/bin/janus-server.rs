@@ -36,7 +36,7 @@ const SECRET: &str = "/tmp/janus-cluster-secret";
 /// The file that Confluent's image generates from the variables.
 const GENERATED_FILE: &str = "/etc/kafka/kafka.properties";
 
-/// Format the volume without starting a server, as the first start would.
+/// Format the data volume and exit without starting a server.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-storage format")]
 struct Format {
@@ -49,7 +49,7 @@ struct Format {
     /// A SCRAM user of the new cluster: 'SCRAM-SHA-512=[name=admin,password=SECRET]'
     #[arg(short = 'S', long, value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
-    /// Always in effect: a formatted volume is left unchanged
+    /// Accepted for compatibility; an already formatted volume is always left unchanged
     #[arg(short = 'g', long = "ignore-formatted")]
     _ignore_formatted: bool,
 }

@@ -16,8 +16,8 @@ use serde_json::Value;
 pub struct Step {
     pub arguments: Vec<String>,
     pub answer: Answer,
-    /// The arguments of a topic list command, and a topic. The step is skipped if the list lacks
-    /// it.
+    /// Implements `--if-exists`: the `janus` arguments that list topics, and the topic to look for.
+    /// This step is skipped if the topic is not listed.
     pub only_with: Option<(Vec<String>, String)>,
 }
 

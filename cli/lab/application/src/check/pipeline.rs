@@ -37,8 +37,8 @@ pub(super) fn check(
     if open.iter().any(|key| !outputs.contains_key(key)) {
         verdict.incomplete.push(format!("{output} has records of an open transaction"));
     }
-    // Note the duplicates and losses already blamed on the producer, because they also show in the
-    // output topic.
+    // Check whether duplicates or losses were already blamed on the application's producer, because
+    // the same records also show up as duplicate or missing output.
     let has = |kind| verdict.findings.iter().any(|it| it.kind == kind);
     let (has_duplicates, has_losses) = (has(FindingKind::Duplicated), has(FindingKind::Lost));
     for (partition, events) in evidence.partitions.iter().filter(|(it, _)| evidence.is_input(it)) {

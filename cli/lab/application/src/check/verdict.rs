@@ -16,7 +16,7 @@ pub struct Verdict {
     pub unacknowledged: u64,
     /// Records that reached the application at least once.
     pub consumed: u64,
-    /// From the creation of a record to its acknowledgement.
+    /// The latency from a record's creation to its acknowledgement.
     pub write_latency: Option<Latency>,
     /// The longest time from the acknowledgement of a record until the application received it.
     pub read_gap_ms: Option<f64>,

@@ -57,8 +57,8 @@ struct Pending {
     read_committed: bool,
     /// The partitions whose end a ListOffsets request asks for.
     latest: Vec<Partition>,
-    /// The events to record for this request. They stay as they are if no response reaches the
-    /// application.
+    /// The events to record for this request. Their results are filled in only if a response
+    /// reaches the application.
     events: Vec<Event>,
 }
 

@@ -1,4 +1,4 @@
-//! The proxy between a scripted client and a scripted broker.
+//! Tests the recording proxy between a scripted client and a scripted broker.
 
 use kafka::messages::produce::{
     NodeEndpoint, PartitionProduceData, PartitionProduceResponse, TopicProduceData,

@@ -1,4 +1,4 @@
-//! The measurements of a run: throughput, gaps and resource usage.
+//! The report sections on throughput, client stalls and resource usage.
 
 use client::words::{list, plural, thousands};
 use maud::{Markup, html};

@@ -1,4 +1,4 @@
-//! The conditions of a run, and the commands that reproduce it.
+//! The report section that lists the test conditions and the commands that reproduce the run.
 
 use client::words::{count, plural};
 use maud::{Markup, html};

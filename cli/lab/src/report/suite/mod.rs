@@ -25,7 +25,7 @@ pub struct Suite {
     pub experiment: &'static str,
     /// The combined verdict of all experiments.
     pub verdict: Judgement,
-    /// All repeats of all experiments.
+    /// The result of every repetition of every experiment.
     pub runs: Vec<Run>,
     /// The path of the HTML report.
     pub report: PathBuf,

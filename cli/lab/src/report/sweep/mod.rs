@@ -67,7 +67,7 @@ pub struct Plot {
 /// One metric of one system. The lists have an entry for each value of the varied setting.
 #[derive(Debug, Clone, Serialize)]
 pub struct Series {
-    /// The system's id.
+    /// The ID of the system under test, such as `raft` or `kafka-4.3`.
     pub id: String,
     /// The system's display name.
     pub name: String,

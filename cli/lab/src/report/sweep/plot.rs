@@ -1,4 +1,5 @@
-//! Draws one metric against the values of a sweep, for the page and as a file of its own.
+//! Plots one metric against the values of the varied setting, for the HTML report or as an SVG
+//! file.
 
 use maud::{Markup, html};
 
