@@ -32,24 +32,28 @@ mutants! {
     IgnoreLeaderEpoch = "ignore-leader-epoch",
     /// A fetch session forgets a partition whose records did not fit into the last response.
     ForgetLeftOutPartitions = "forget-left-out-partitions",
-    /// A new leader returns its latest offset before its high watermark has caught up.
+    /// A new leader answers ListOffsets for the latest offset before its high watermark has caught
+    /// up.
     NameTheEndTooEarly = "name-the-end-too-early",
     /// A follower counts as lagging since its last fetch, even if there was nothing to fetch.
     CountRestAsLag = "count-rest-as-lag",
-    /// A leader forgets a follower that has caught up but may not join the ISR yet.
+    /// A leader does not retry adding a caught-up follower that was not yet eligible for the ISR.
     ForgetWhoWaitsToJoin = "forget-who-waits-to-join",
     /// A leader that no follower can reach stays the leader, although a follower could take over.
     LeadWithoutFollowers = "lead-without-followers",
-    /// A broker that receives nothing from its controller keeps sending heartbeats.
+    /// A broker that receives no responses from the controller keeps sending heartbeats, so it is
+    /// never fenced.
     KeepUpAppearances = "keep-up-appearances",
-    /// A leader waits for an unreachable follower, although the rest of the ISR would be enough.
+    /// A leader keeps an unreachable follower in the ISR, although the other members satisfy
+    /// min.insync.replicas.
     WaitForCutOff = "wait-for-cut-off",
-    /// A leader whose lease has expired acknowledges acks=1 writes without its followers.
+    /// A leader whose lease from the controller has expired, and that may have been replaced,
+    /// acknowledges acks=1 writes without waiting for its followers.
     TrustOldLease = "trust-old-lease",
-    /// A leader alone in the ISR believes that nobody can replace it, although eligible replicas
-    /// can.
+    /// A leader that is alone in the ISR assumes that it cannot be replaced, although the
+    /// controller can elect an eligible leader replica (ELR).
     ForgetEligible = "forget-eligible",
-    /// A new leader does not know which batches producers have written already.
+    /// A new leader loses its producer state, so it cannot detect duplicate batches.
     ForgetProducers = "forget-producers",
     /// The checkpointed offsets of a deleted topic apply to the next topic of that name.
     KeepCheckpointsOfDeleted = "keep-checkpoints-of-deleted",
@@ -58,19 +62,20 @@ mutants! {
     /// A broker deletes a log that the metadata does not assign to it, without proof of a deletion
     /// or reassignment.
     DeleteOnAbsence = "delete-on-absence",
-    /// A follower truncates below its high watermark when the leader tells it to, and keeps no
-    /// copy.
+    /// A follower truncates committed records that its leader lacks, without saving a copy of them.
     TruncateCommitted = "truncate-committed",
-    /// A recovery keeps the leaders and ISRs of the recovered copy instead of asking the replicas
-    /// for their log ends.
+    /// A metadata recovery keeps the leaders and ISRs of the restored metadata, instead of electing
+    /// leaders by the replicas' log end offsets.
     TrustOldIsr = "trust-old-isr",
     /// A leader acknowledges records before the sync that flush.messages requires.
     AcknowledgeBeforeFlush = "acknowledge-before-flush",
-    /// A follower reports records to its leader before the sync that flush.messages requires.
+    /// A follower reports its new log end offset to the leader before the fsync that flush.messages
+    /// requires.
     ReportBeforeFlush = "report-before-flush",
     /// A controller counts an entry of the raft log as stored before the disk has it.
     SkipRaftSync = "skip-raft-sync",
-    /// An active controller that no broker reaches stays active, though brokers reach another one.
+    /// An active controller that no broker can reach does not resign, although the brokers can
+    /// reach a standby controller.
     ControlWithoutBrokers = "control-without-brokers",
     /// A recreated topic inherits the committed offsets of the deleted one.
     KeepOffsetsByName = "keep-offsets-by-name",
@@ -78,7 +83,8 @@ mutants! {
     TimeSessionsByWallClock = "time-sessions-by-wall-clock",
     /// A transaction coordinator sends markers before the Prepare record is replicated.
     MarkersBeforePrepare = "markers-before-prepare",
-    /// A transaction coordinator acts on loaded records that are not replicated yet.
+    /// A new transaction coordinator acts on `__transaction_state` records that are not replicated
+    /// yet.
     ServeUnreplicatedLoad = "serve-unreplicated-load",
     /// A new transaction coordinator does not resume the prepared transactions that it loads.
     ForgetPrepareOnLoad = "forget-prepare-on-load",
@@ -88,8 +94,8 @@ mutants! {
     /// A transaction coordinator does not bump the producer epoch, so requests of the previous
     /// epoch are not fenced.
     SkipEpochBump = "skip-epoch-bump",
-    /// A leader appends a verified transactional batch although a marker was appended during the
-    /// verification.
+    /// A leader appends a transactional batch although a marker ended the transaction while the
+    /// leader was verifying it with the coordinator.
     SkipGuardCheck = "skip-guard-check",
     /// A leader accepts a marker with a stale coordinator epoch or producer epoch.
     AcceptLateMarker = "accept-late-marker",
@@ -104,7 +110,8 @@ mutants! {
     NoAbortIndexOnFollowers = "no-abort-index-on-followers",
     /// A truncation keeps the index entries of the abort markers that it removes.
     AbortIndexSurvivesTruncation = "abort-index-survives-truncation",
-    /// A fetch that is served from the tail cache lists no aborted transactions.
+    /// A fetch that is served from the in-memory cache of recent batches lists no aborted
+    /// transactions.
     NoAbortsOnTailReads = "no-aborts-on-tail-reads",
     /// Compaction lets an aborted record supersede the committed value of its key.
     AbortedValueSupersedes = "aborted-value-supersedes",
@@ -126,11 +133,13 @@ mutants! {
     ForgetFollowerWakeUp = "forget-follower-wake-up",
     /// A follower that has left the ISR or lost its lease keeps serving consumers.
     FollowerServesWhenCutOff = "follower-serves-when-cut-off",
-    /// A topic is deleted by name, so a retry after a controller failover may delete its successor.
+    /// A topic is deleted by name instead of by id, so a retry after a controller failover may
+    /// delete a new topic with that name.
     DeleteByName = "delete-by-name",
-    /// A controller writes to ZooKeeper without proof that its epoch is still the newest.
+    /// A controller writes to ZooKeeper without checking that its controller epoch is still the
+    /// latest.
     IgnoreOwnEpoch = "ignore-own-epoch",
-    /// Servers accept a metadata store that is empty, outdated or foreign.
+    /// Servers accept a metadata store that is empty, outdated or from another cluster.
     TrustAnyStore = "trust-any-store",
     /// The old metadata store accepts writes after a mode switch was committed.
     WriteToLeftStore = "write-to-left-store",
@@ -138,11 +147,12 @@ mutants! {
     LeaveTooEarly = "leave-too-early",
     /// A controller commits a record that the finalized feature level does not allow.
     WriteAboveLevel = "write-above-level",
-    /// A feature level is finalized without a report from fenced brokers.
+    /// The controller finalizes a feature level without checking that fenced brokers support it.
     FinalizeWithoutFencedBroker = "finalize-without-fenced-broker",
-    /// The report of a broker's earlier incarnation still counts after the broker was rolled back.
+    /// The controller trusts the feature levels that a broker supported before the broker was
+    /// rolled back to an older release.
     TrustEarlierIncarnation = "trust-earlier-incarnation",
-    /// The target of a mode switch starts to serve without the finalized feature levels.
+    /// The finalized feature levels are lost in a switch between ZooKeeper and raft mode.
     LoseLevelInSwitch = "lose-level-in-switch",
     /// A controller sends all brokers the same metadata delta, whichever image each of them has.
     ShareEveryDifference = "share-every-difference",
@@ -150,17 +160,17 @@ mutants! {
     WatchAfterReading = "watch-after-reading",
     /// A controller mistakes the ephemeral znode of its previous session for a current one.
     TrustLastSession = "trust-last-session",
-    /// Recovery accepts a compacted log in which a segment ends before the next one starts.
+    /// Log recovery overlooks missing offsets between two segments of a compacted log.
     TrustCompactedGap = "trust-compacted-gap",
-    /// A follower continues its log although the leader has removed tombstones or markers that it
-    /// never fetched.
+    /// A follower resumes from its log end offset, although the leader has compacted away
+    /// tombstones or transaction markers that the follower never fetched.
     ResumeAfterPurge = "resume-after-purge",
     /// A replica deletes everything from a corrupt batch on and fetches it again, instead of
     /// repairing that batch.
     TruncateCorrupt = "truncate-corrupt",
     /// A broker does not report its offline replicas, so the controller elects them.
     ElectOfflineReplica = "elect-offline-replica",
-    /// An operator's acceptance of data loss also applies to later elections.
+    /// An operator's consent to data loss in one leader election also applies to later elections.
     KeepAcceptedLoss = "keep-accepted-loss",
     /// A broker copies the replicas of a failed log directory to another one, whether or not they
     /// fit.
@@ -175,7 +185,8 @@ mutants! {
     AcceptGapAfterFailover = "accept-gap-after-failover",
     /// Compaction replaces segments by a cleaned one that it has not synced.
     SwapBeforeSync = "swap-before-sync",
-    /// The controller moves the replicas of a broker as soon as it is absent.
+    /// The controller reassigns a broker's replicas as soon as the broker is down, without waiting
+    /// for the configured delay.
     HealWithoutDelay = "heal-without-delay",
 }
 

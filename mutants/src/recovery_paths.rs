@@ -14,7 +14,7 @@ macro_rules! recovery_paths {
         }
 
         impl RecoveryPath {
-            /// Every path, with its name.
+            /// Every recovery code path, with its name.
             pub const ALL: &[(Self, &str)] = &[$((Self::$path, $name),)+];
         }
     };
@@ -23,57 +23,61 @@ macro_rules! recovery_paths {
 recovery_paths! {
     /// Recovery truncated a log at an incomplete batch.
     TornTail = "torn-tail",
-    /// Recovery found a segment that ends before the next one starts.
+    /// Log recovery found missing offsets between two segments.
     SegmentGap = "segment-gap",
     /// Recovery completed the swap of a cleaned or repaired segment.
     InterruptedSwap = "interrupted-swap",
-    /// Startup found the copy of a move between log directories.
+    /// A starting broker found the partial log left by an interrupted move between log directories.
     InterruptedMove = "interrupted-move",
     /// A follower truncated records that its leader lacks.
     Divergence = "divergence",
-    /// A follower started again at its leader's log start offset.
+    /// A follower whose fetch offset was out of range restarted its log at the leader's log start
+    /// offset.
     OutOfRange = "out-of-range",
-    /// A follower started again because it had missed removed tombstones or markers.
+    /// A follower began to refetch the whole log, because the leader had compacted away tombstones
+    /// or transaction markers that the follower never fetched.
     MissedPurge = "missed-purge",
-    /// A follower halted instead of truncating.
+    /// A follower stopped replicating instead of truncating committed records.
     Halt = "halt",
-    /// A halted follower copied the end of its log to a stray.
+    /// A follower saved the records that its leader lacks to a `-stray` directory.
     SuffixKeptAsStray = "suffix-kept-as-stray",
-    /// A stray became the log of its replica again.
+    /// A log that had been set aside in a `-stray` directory became the replica's log again.
     StrayReturned = "stray-returned",
-    /// A log that did not open became a stray.
+    /// A log that failed to open was set aside in a `-stray` directory.
     CorruptLogSetAside = "corrupt-log-set-aside",
-    /// The scrubber found corruption.
+    /// The scrubber, which verifies stored batches in the background, found corruption.
     ScrubberFinding = "scrubber-finding",
-    /// A corrupt range was overwritten with a copy of the same size.
+    /// Corrupt bytes in a segment were overwritten in place with intact batches of the same size.
     RepairInPlace = "repair-in-place",
-    /// A segment was rewritten to replace a corrupt range.
+    /// A segment was rewritten to replace its corrupt batches.
     RepairByRewrite = "repair-by-rewrite",
-    /// A stray supplied the copy of a corrupt range.
+    /// Corrupt batches were repaired from an old log in a `-stray` directory.
     RepairFromStray = "repair-from-stray",
     /// A replica went offline.
     ReplicaOffline = "replica-offline",
     /// A replica whose log was lost started with an empty one.
     LostLogReplaced = "lost-log-replaced",
-    /// A lost replica stayed offline because its copy would not fit.
+    /// A replica that lost its log stayed offline, because no log directory had space to replicate
+    /// it again.
     CopyDeferred = "copy-deferred",
-    /// An incomplete copy of a lost replica was deleted to free space.
+    /// A log that was still being re-replicated after its loss was deleted to free disk space.
     CopyDropped = "copy-dropped",
     /// A log directory became full.
     DirectoryFull = "directory-full",
     /// A running broker took a failed log directory offline.
     DirectoryOffline = "directory-offline",
-    /// A leader started with an empty log after an operator had accepted the loss.
+    /// A leader started with an empty log after an operator had accepted the loss of the
+    /// partition's records.
     AcceptedLoss = "accepted-loss",
     /// A leader was elected by comparing logs after an unclean shutdown.
     UncleanRecovery = "unclean-recovery",
-    /// A batch was rejected because its predecessor had been.
+    /// A leader rejected a producer's batch because it had rejected that producer's previous batch.
     OvertakingBatch = "overtaking-batch",
-    /// A replica of a lost broker was replaced without a command.
+    /// The controller automatically reassigned a replica away from a broker that stayed down.
     Healed = "healed",
 }
 
-/// One bit for each path.
+/// A bit set of the `RecoveryPath`s that this process has executed.
 #[cfg(feature = "possible")]
 static REACHED: AtomicU64 = AtomicU64::new(0);
 
@@ -88,7 +92,7 @@ pub fn reach(_path: RecoveryPath) {
 
 #[cfg(feature = "possible")]
 impl RecoveryPath {
-    /// Whether this process has taken the path.
+    /// Whether this process has executed this recovery code path.
     pub fn was_reached(self) -> bool {
         REACHED.load(Relaxed) & 1 << self as u64 != 0
     }

@@ -244,7 +244,7 @@ impl Known {
         Self { pattern, member, what, line }
     }
 
-    /// Whether this entry matches the difference.
+    /// Whether `difference` matches this entry in the list of known differences.
     pub fn covers(&self, difference: &Difference) -> bool {
         let mut names = difference.path.split('/');
         let path =

@@ -126,7 +126,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "metadata",
             "metadata-copy",
             "recovery",
-            // `janus adopt` examines a stopped server's files and ensemble.
+            // Allowed because `janus adopt` reads a stopped Kafka server's files and ZooKeeper
+            // ensemble.
             "metadata-kraft",
             "metadata-zookeeper",
             "partition-log",
@@ -278,7 +279,8 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
     }
 }
 
-/// In `disk.rs`, destructive calls require a `Removal` or reject files that contain records.
+/// The broker must delete or truncate log files only through `disk.rs`, which requires a reason (a
+/// `Removal`) if a file contains records.
 #[test]
 fn records_are_removed_only_with_a_reason() {
     let destructive = [

@@ -46,7 +46,7 @@ impl Codec {
     }
 }
 
-/// One version of a message.
+/// The wire layout of a Kafka message in one API version.
 pub(crate) struct Layout<'a> {
     pub(crate) message: &'a Message,
     version: i16,

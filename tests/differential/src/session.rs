@@ -1,7 +1,7 @@
-//! Executes the steps of an episode against one broker.
+//! Executes the test steps generated from one seed against one broker.
 //!
-//! Wherever a broker completes work after it has responded, a step waits for that work, so that
-//! no response depends on timing.
+//! Wherever a broker completes work after it has responded, a step waits for that work, so that no
+//! response depends on timing.
 
 use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};

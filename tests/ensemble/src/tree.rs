@@ -20,7 +20,7 @@ impl Znode {
     }
 }
 
-/// What a transaction writes into the znodes that it changes.
+/// The transaction metadata, such as the zxid, that is recorded in each changed znode.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp {
     pub(crate) zxid: i64,

@@ -21,7 +21,7 @@ const HEAP_PER_INPUT_BYTE: u64 = 512;
 
 pub struct Target {
     pub name: &'static str,
-    /// Valid inputs to start from.
+    /// Returns the valid inputs that the fuzzer starts mutating from.
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Runs the parser under test. Returns `None` if it rejected the input.
     parse: fn(&[u8]) -> Option<()>,

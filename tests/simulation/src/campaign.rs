@@ -25,16 +25,17 @@ pub struct Campaign {
     /// Initial coordination mode of the cluster.
     #[arg(long, global = true, default_value = "memory")]
     mode: Mode,
-    /// Number of histories to run in parallel.
+    /// Number of scenarios to run in parallel.
     #[arg(long, global = true, default_value_t = 2)]
     jobs: usize,
-    /// Skip the seeds whose history does not contain this text, such as the name of a fault.
+    /// Run only the seeds whose generated scenario contains this text, such as the name of a fault.
     #[arg(long, global = true, value_name = "TEXT")]
     matching: Option<String>,
-    /// Generate every history from this fault family.
+    /// Generate every scenario from this family (a group of related faults).
     #[arg(long, global = true)]
     pub family: Option<Family>,
-    /// Start no further history after this time. Unfinished seeds and mutants then fail.
+    /// Total time limit, after which no new scenario starts. Unfinished seeds and mutants count as
+    /// failures.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 3 * 3600)]
     budget: u64,
     /// Stop after this many seeds have failed.
@@ -48,22 +49,22 @@ pub struct Campaign {
 
 #[derive(clap::Args)]
 pub struct Seeds {
-    /// First seed.
+    /// First random seed of the range to run.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// Number of seeds.
+    /// Number of consecutive seeds to run.
     #[arg(long, default_value_t = 1000)]
     count: u64,
     /// Run each seed twice and verify that both runs send the same bytes.
     #[arg(long)]
     twice: bool,
-    /// Also count each fault and recovery path, and fail if one was never reached.
+    /// Count how often each fault and recovery code path occurs, and fail if one never does.
     #[arg(long)]
     require_coverage: bool,
     /// Resume from the seed stored in this file, and record progress in it.
     #[arg(long)]
     resume: Option<PathBuf>,
-    /// Directory for failing histories.
+    /// Directory in which failing scenarios are saved.
     #[arg(long, default_value = "/tmp/janus-histories")]
     keep: PathBuf,
 }
@@ -216,8 +217,8 @@ impl Campaign {
         Ok(is_in_time)
     }
 
-    /// Runs saved histories. Returns whether each passed, or failed as expected if it has a
-    /// `fails until` line.
+    /// Runs saved scenarios. Returns whether each passed, or failed as expected if it has a `fails
+    /// until` line.
     pub fn play(&self, files: &[PathBuf]) -> Result<bool, String> {
         let failures = AtomicU64::new(0);
         let is_in_time = self.each(0..files.len() as u64, |worker, index| {

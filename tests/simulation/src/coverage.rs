@@ -8,7 +8,7 @@ use mutants::RecoveryPath;
 
 use crate::history::Family;
 
-/// The prefix of the output line that lists a history's coverage.
+/// The prefix of the output line that lists the faults and recovery paths that a run covered.
 const LINE: &str = "  reached:";
 
 /// The names of the faults and operations that must occur under `--require-coverage`.
@@ -26,7 +26,7 @@ impl Reached {
         self.0.insert(name.to_owned());
     }
 
-    /// Adds a fault that begins while `others` are active.
+    /// Records that the run covered fault `name`, and its overlap with the active faults `others`.
     pub fn add_fault(&mut self, name: &str, others: impl Iterator<Item = String>) {
         self.add(name);
         self.0.extend(others.filter(|other| other != name).map(|other| pair(name, &other)));
@@ -72,8 +72,8 @@ impl Coverage {
         }
     }
 
-    /// Prints the counts of the families. With `is_required`, prints all others too, and returns
-    /// false if one of them is 0.
+    /// Prints how many runs covered each fault family. With `is_required`, also prints the counts
+    /// of faults and recovery paths, and returns false if any count is 0.
     pub fn report(&self, is_required: bool) -> bool {
         let families = self.print("Families", Family::value_variants().iter());
         if !is_required {

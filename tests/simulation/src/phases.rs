@@ -48,7 +48,8 @@ struct Failover {
     events: Vec<Recorded>,
 }
 
-/// Describes how much longer each failover phase took, and returns whether only `planted` grew.
+/// Returns whether only `planted`, the failover phase with the injected delay, took longer, and a
+/// description of each phase's change.
 pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
     let growth = Phase::ALL.map(|it| (it, (delayed.us(it) as i64 - plain.us(it) as i64) / 1000));
     let is_expected = |(phase, ms): &(Phase, i64)| match *phase == planted {

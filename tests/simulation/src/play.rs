@@ -1,4 +1,4 @@
-//! Runs one history: starts the cluster, runs clients and faults, waits until the cluster has
+//! Runs one scenario: starts the cluster, runs clients and faults, waits until the cluster has
 //! recovered, reads all partitions, and runs the checkers.
 
 use std::cell::{Cell, RefCell};
@@ -41,7 +41,7 @@ const CLIENTS_MAX: Time = 600 * SECOND;
 /// The interval between checks of the cluster while no fault is due.
 const GLANCE: Time = 500 * MILLISECOND;
 
-/// The result of running a history.
+/// The result of one simulation run.
 pub struct Outcome {
     pub violation: Option<Violation>,
     pub events: Vec<Event>,
@@ -55,7 +55,7 @@ pub struct Outcome {
     pub reached: Reached,
 }
 
-/// Runs a history. Call it at most once per process, on a dedicated thread.
+/// Runs one simulation scenario. Call it at most once per process, on a dedicated thread.
 pub fn play(history: &History, mode: Mode) -> Outcome {
     let cluster = Cluster::new(history, Path::new(""), mode);
     let mut play = Play {
@@ -86,7 +86,7 @@ struct Play {
     cluster: Cluster,
     evidence: Rc<RefCell<Evidence>>,
     faults: Faults,
-    /// The longest recovery time so far.
+    /// The longest time so far that the cluster took to become healthy after its faults ended.
     recovery: Time,
 }
 
@@ -103,7 +103,8 @@ impl Play {
         }
         self.faults = Faults::new(&self.history, began.get().unwrap_or_default(), foreign);
         self.go_through(&finished);
-        // The clients' last step may have been a reassignment that removed the only intact copy.
+        // Check for permitted data loss once more: the clients' last step may have been a
+        // reassignment that removed a batch's only intact replica.
         self.faults.review_losses(&self.cluster, &mut self.evidence.borrow_mut());
         if self.is_broken() {
             return;
@@ -339,8 +340,8 @@ impl Play {
     /// Checks that an isolated broker has lost its leaderships, and that other leaders do not wait
     /// for it.
     fn check_isolated_broker(&self, isolated: i32, isolated_since: Time) {
-        // A leader keeps partitions with unreplicated acks=1 records, because resigning would lose
-        // them.
+        // Exempt the topics written with acks=1: an isolated leader keeps partitions with
+        // unreplicated records, because resigning would lose them.
         let hasty = self.history.clients.iter().filter(|it| it.producer == Producer::Hasty);
         let hasty: Vec<&str> = hasty.flat_map(|it| &it.steps).filter_map(topic_written).collect();
         let may_keep = |it: &metadata::Partition| {

@@ -1,4 +1,4 @@
-//! Minimizes a failing history: removes every part without which it still fails in the same way.
+//! Minimizes a failing scenario by removing every part that is not needed to reproduce the failure.
 
 use std::path::Path;
 
@@ -41,8 +41,8 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     Ok(())
 }
 
-/// The history without its part number `index`, counting large parts first. `None` if `index` is
-/// out of range.
+/// A copy of the scenario with one part, such as a client or fault, removed. `index` numbers the
+/// parts, large ones first. `None` if it is out of range.
 fn without(history: &History, index: usize) -> Option<History> {
     let mut left = history.clone();
     let mut index = index;

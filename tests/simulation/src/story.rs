@@ -1,4 +1,4 @@
-//! Formats the result of a history: a summary if it passed, or the events that led to the
+//! Formats the result of a simulation run: a summary if it passed, or the events that led to the
 //! violation.
 
 use std::fmt::Write;

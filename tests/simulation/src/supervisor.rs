@@ -19,10 +19,10 @@ const CHECK_INTERVAL_MS: i32 = 200;
 
 #[derive(clap::Args, Clone, Copy)]
 pub struct Limits {
-    /// Fail a history that runs for longer than this.
+    /// Fail a simulation run that takes longer than this.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 2 * CPU_SECONDS_MAX)]
     pub time_limit: u64,
-    /// Fail a history whose process and files take more memory than this.
+    /// Fail a simulation run whose process and files take more memory than this.
     #[arg(long, global = true, value_name = "MIB", default_value_t = 2048)]
     pub memory_limit: u64,
 }

@@ -1,7 +1,7 @@
-//! A process that runs one history after another, each in a fork of itself.
+//! A worker process, which runs one scenario after another, each in a fork of itself.
 //!
-//! Every history needs its own process. Loading libraries and computing tables would take a third
-//! of the time of a short history, so a worker does that once, before it forks.
+//! Every scenario needs its own process. Loading libraries and computing tables would take a third
+//! of the time of a short scenario, so a worker does that once, before it forks.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -25,8 +25,8 @@ pub struct Job {
     pub mode: Mode,
     /// The mutant to enable. If `None`, the worker's `JANUS_MISTAKE` applies.
     pub mutant: Option<String>,
-    /// If set, the worker runs this failover instead of the scenario, and prints its phases as
-    /// JSON.
+    /// If set, the worker runs this leader failover with an injected delay instead of the scenario,
+    /// and prints the phases' durations as JSON.
     pub plant: Option<Plant>,
 }
 

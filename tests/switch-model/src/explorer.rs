@@ -18,8 +18,8 @@ pub(crate) trait Model {
     /// Whether the state is healthy. Every state must be able to reach a healthy one without faults
     /// or operator actions.
     fn good(&self, state: &Self::State) -> bool;
-    /// The newest store generation that serves in `state`. It shows that the exploration reaches a
-    /// switch.
+    /// The newest active store generation in `state`. Each mode switch raises it, so it shows how
+    /// many switches the exploration reached.
     fn reached(&self, state: &Self::State) -> u8;
     /// The representative of all states that differ only in process IDs (symmetry reduction).
     fn canonical(&self, state: &Self::State) -> Self::State;
@@ -27,7 +27,7 @@ pub(crate) trait Model {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A step that the system takes by itself.
+    /// A step that the servers take on their own, without a fault or an operator action.
     Program,
     /// An external event that is not guaranteed to occur: a crash, a session expiry, or an operator
     /// or client action.
@@ -62,7 +62,7 @@ impl<S: Copy + Eq + Hash> States<S> {
         Self { all: Vec::new(), parents: Vec::new(), table: vec![FREE; 1 << 16] }
     }
 
-    /// The number of the state, and whether it is new.
+    /// Adds `state` to the visited states. Returns its index, and whether it is new.
     fn number(&mut self, state: S, parent: u32) -> (u32, bool) {
         if self.all.len() * 2 > self.table.len() {
             let mut table = vec![FREE; self.table.len() * 2];
@@ -162,7 +162,8 @@ fn explore<M: Model>(model: &M, states_max: usize) -> Explored {
     done(&states, steps, Verdict::Holds)
 }
 
-/// The first state that cannot reach a healthy one by `Kind::Program` steps alone.
+/// Finds the first state from which the system cannot become healthy by its own steps
+/// (`Kind::Program`).
 fn stuck<M: Model>(model: &M, all: &[M::State], first: &[u32], targets: &[u32]) -> Option<usize> {
     // Reverse the edges.
     let mut begin = vec![0u32; all.len() + 1];

@@ -14,15 +14,15 @@ const FULL: u8 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Stage {
-    /// The source controller is active while the metadata is copied.
+    /// The old store's controller is active while the metadata is copied to the new store.
     Serving,
-    /// The source controller has frozen metadata changes.
+    /// The old store's controller has stopped accepting metadata changes.
     Frozen,
     /// The source controller has sent the record that commits the switch.
     Sent,
-    /// The source store has committed the switch record.
+    /// The old metadata store has committed the record that hands over to the new store.
     Left,
-    /// The target controller is active.
+    /// The new store's controller is active.
     Taken,
 }
 
@@ -37,9 +37,9 @@ enum Fenced {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Broker {
     follows_t: bool,
-    /// The ticks left on the heartbeat lease, as the broker counts them.
+    /// The ticks until the broker considers the lease from its last heartbeat expired.
     beats: u8,
-    /// The ticks left on the ZooKeeper lease, as the broker counts them.
+    /// The ticks until the broker considers its ZooKeeper session expired.
     ensemble: u8,
     znode: bool,
     cut_off: bool,
@@ -76,11 +76,13 @@ struct Rules {
     t_hears_first: bool,
     /// The target controller starts every broker with a full session timeout.
     fresh_sessions: bool,
-    /// The source controller waits until every broker's znode exists.
+    /// Whether the old store's controller delays the switch until every broker has registered its
+    /// znode.
     waits_for_znodes: bool,
     /// Brokers track their ZooKeeper session's expiry even before their lease depends on it.
     counts_early: bool,
-    /// A broker's lease expires if it starts to depend on a ZooKeeper session that is not live.
+    /// Whether a broker's lease expires if a switch makes it depend on ZooKeeper while the broker
+    /// has no live session there.
     new_need_lapses: bool,
 }
 
@@ -100,8 +102,8 @@ impl Rules {
 struct Leases {
     to_ensemble: bool,
     faults: u8,
-    /// Nothing is late: heartbeats arrive every tick, and the switch itself takes one tick at
-    /// most.
+    /// Whether the model runs without delays: heartbeats arrive every tick, and the switch takes at
+    /// most one tick.
     calm: bool,
     rules: Rules,
 }
@@ -171,7 +173,7 @@ impl Model for Leases {
         let staged = |stage, a_waits| World { stage, a_waits, ..*world };
         let rules = self.rules;
 
-        // The steps of the switch.
+        // Generate the transitions that advance the mode switch to its next stage.
         let znodes = world.brokers.iter().all(|it| it.znode);
         match world.stage {
             Stage::Serving if znodes || !self.to_ensemble || !rules.waits_for_znodes => {
@@ -200,8 +202,8 @@ impl Model for Leases {
             go(Kind::Program, "A learns that it is over", 0, staged(world.stage, false));
         }
 
-        // Advance the clock. With `calm`, no broker misses a heartbeat that a controller would
-        // respond to.
+        // Advance the clock by one tick. In a run without delays (`calm`), do so only after every
+        // broker with a responding controller has sent its heartbeat.
         let asked = |it: &Broker| !self.is_answered(world, it) || it.beats == FULL;
         let gap = world.brokers.iter().any(|it| !self.is_answered(world, it));
         if !self.calm || (world.brokers.iter().all(asked) && (!gap || world.gap == 0)) {

@@ -33,8 +33,8 @@ impl Model {
         RUNNING.contains(&id) && !self.cordoned.contains(&id)
     }
 
-    /// A command, and whether it must succeed. Removals that would succeed are left for the end of
-    /// the test.
+    /// Picks a random admin command, and predicts whether it succeeds. Broker removals that would
+    /// succeed are left for the end of the test.
     fn command(&mut self, step: usize) -> Option<(String, bool)> {
         let mut ids = [1, 2, 3, 4, DEAD, UNKNOWN];
         ids.shuffle(&mut self.random);
@@ -69,8 +69,8 @@ impl Model {
             8 => (format!("topics move --balance{dry_run}"), true),
             9 => {
                 let factor = self.random.random_range(3..=5_usize);
-                // Delete the extra topic again: one that is on every running broker would prevent
-                // all later drains.
+                // Delete the extra topic if it exists: with a replica on every running broker, it
+                // would block all later `brokers drain` commands.
                 match self.assignment.keys().find(|(topic, _)| topic.starts_with("extra")) {
                     Some((topic, _)) => (format!("topics delete {topic} --yes"), true),
                     None => (

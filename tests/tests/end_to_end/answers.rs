@@ -1,5 +1,4 @@
-//! Response fields that clients and tools expect to match Apache Kafka 4.3, and the requester in
-//! the controllers' logs.
+//! Tests that response fields match Apache Kafka 4.3, and that controllers log who sent a request.
 
 use std::net::TcpStream;
 use std::time::Duration;

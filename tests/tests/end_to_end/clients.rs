@@ -91,7 +91,7 @@ fn soak_the_go_example_prints_what_the_manual_shows() {
     });
 }
 
-/// Runs an example whose only missing argument is the topic.
+/// Runs a client example from the manual on a new topic, and compares its output with the manual's.
 fn check_example(cluster: &Cluster, example: Program) {
     cluster.create_topic("greetings", 1, &[]);
     let shown = code_blocks("docs/operations/clients.md", "text");

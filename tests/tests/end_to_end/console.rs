@@ -138,7 +138,7 @@ pub(crate) fn a_record_is_found_and_what_it_holds_is_text(cluster: &Cluster) {
     assert_eq!(shown, hostile);
     assert_eq!(browser.evaluate("document.querySelectorAll('main script, main img').length"), 0);
     assert_eq!(browser.evaluate("window.isHacked ?? null"), Value::Null);
-    // The record has its own URL.
+    // Check that reloading the page's URL shows the same record.
     let address = browser.evaluate("location.href");
     browser.go("about:blank");
     browser.go(address.as_str().unwrap());

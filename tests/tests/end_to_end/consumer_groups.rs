@@ -24,7 +24,7 @@ const SETTINGS: [&str; 4] = [
     "group.initial.rebalance.delay.ms=0",
 ];
 
-/// Writes numbered records to the partitions of the group `billing`.
+/// Produces numbered records to the partitions that the consumer group `billing` reads.
 struct Workload<'a> {
     cluster: &'a Cluster,
     produced: usize,

@@ -48,7 +48,7 @@ fn a_day_with_it() {
             assert!(!partition["replicas"].as_array().unwrap().contains(&json!(1)), "{partition}");
         }
 
-        // Broker 1 still has replicas of `__consumer_offsets`.
+        // Expect the removal to fail: broker 1 still has replicas of `__consumer_offsets`.
         let refused = cluster.janus("brokers remove 1").run().failure(1);
         assert!(refused.contains("janus brokers drain 1"), "{refused}");
         let mistyped = cluster.janus("brokers drain 11").run().failure(1);

@@ -291,7 +291,7 @@ fn bad_batches_are_named(cluster: &Cluster) {
     }
     let short = lying(|bytes| bytes[8..12].copy_from_slice(&i32::MAX.to_be_bytes()));
     assert!(produce(&mut stream, "plain", short) != ErrorCode::None);
-    // The connection is still usable.
+    // Check that the connection is still usable.
     let good = batch(Codec::None, None, b"good").into();
     assert_eq!(produce(&mut stream, "plain", good), ErrorCode::None);
 }
@@ -380,7 +380,8 @@ fn slow_readers_cost_little(cluster: &Cluster) {
             let mut reader = connect_to_leader(cluster, "plain");
             reader.set_nonblocking(true).unwrap();
             for _ in 0..UNREAD_FETCHES {
-                // Once the broker stops reading, the socket buffer fills up.
+                // Stop sending when the socket buffer is full, because the broker has stopped
+                // reading.
                 if reader.write_all(&frame).is_err() {
                     break;
                 }
@@ -388,7 +389,7 @@ fn slow_readers_cost_little(cluster: &Cluster) {
             reader
         })
         .collect();
-    // Other connections are still served meanwhile.
+    // Check that the broker still serves other connections while the slow readers are connected.
     let good = batch(Codec::None, None, b"beside slow readers").into();
     assert_eq!(produce(&mut stream, "plain", good), ErrorCode::None);
     assert_memory_is_bounded(cluster, "readers that never read");
@@ -500,7 +501,7 @@ fn idle_connections_cost_little(cluster: &Cluster) {
 fn requests_that_do_not_fit_together_are_served_one_after_another() {
     with_cluster(&["queued.max.request.bytes=4194304"], |cluster| {
         cluster.create_topic("plain", 1, &[]);
-        // The last size alone exceeds the limit.
+        // A single request of the last size exceeds `queued.max.request.bytes`.
         let sizes = [100, 100 << 10, 900 << 10, 1_900 << 10, 3 << 20, 20 << 20];
         let report_of_load = under_load(cluster, |_| {
             std::thread::scope(|scope| {

@@ -157,7 +157,7 @@ fn an_interrupted_run_gives_somebodys_cluster_back_whole() {
     });
 }
 
-/// Runs only the beginning of `make campaigns`, which takes hours.
+/// Runs only the first fault experiment of `make campaigns`, because the full set takes hours.
 #[test]
 fn campaigns_keep_a_table_of_what_has_passed_so_far() {
     let folder = tempfile::tempdir().unwrap();

@@ -180,7 +180,7 @@ fn no_server_is_left_behind_when_a_later_one_cannot_be_started() {
     let folder = Folder::new();
     folder.run("up --detach --port 0 --brokers 1 --controllers 1");
     folder.run("down");
-    // The controllers start, and then the broker binary is missing.
+    // Provide only the controller binary, so that `janus up` fails after starting the controllers.
     let binaries = tempfile::tempdir().unwrap();
     let built = tests::binaries().join("janus-controller");
     std::os::unix::fs::symlink(built, binaries.path().join("janus-controller")).unwrap();

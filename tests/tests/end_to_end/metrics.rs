@@ -20,7 +20,7 @@ type Samples = BTreeMap<String, f64>;
 struct Scrape {
     server: String,
     samples: Samples,
-    /// The declared type of each family.
+    /// The declared Prometheus type of each metric family.
     types: BTreeMap<String, String>,
 }
 
@@ -356,7 +356,7 @@ fn only_the_declared_type_says_whether_a_sample_may_shrink() {
     assert!(!may_shrink("time", "histogram", "time_bucket{le=\"1\"}"));
 }
 
-/// Buckets are cumulative, and the last holds everything.
+/// Checks that histogram buckets are cumulative, and that the last one counts all observations.
 fn check_histograms(scrape: &Scrape) {
     let mut buckets: BTreeMap<String, Vec<(f64, f64)>> = BTreeMap::new();
     for (series, count) in &scrape.samples {
@@ -441,7 +441,7 @@ fn logs_go_to_files_of_a_bounded_size_and_number() {
                 }
                 assert_ne!(line["level"], "ERROR", "{line}");
             }
-            // A line above the size limit gets its own file.
+            // Allow a log file to exceed the size limit only if it holds a single line.
             assert!(text.len() <= 1024 || text.lines().count() == 1, "{}", path.display());
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
             let server = name.split_once(".log").unwrap().0.to_owned();

@@ -57,7 +57,7 @@ fn receipt(transaction: usize) -> Write {
     (key, Some(transaction.to_string()))
 }
 
-/// What a transaction writes to a partition. The values are its number.
+/// The records that a transaction writes to a partition. Each value is the transaction's number.
 fn writes(transaction: usize, partition: usize) -> Vec<Write> {
     let value = || transaction.to_string();
     let all = (0..WRITES_PER_TRANSACTION).map(|it| transaction * WRITES_PER_TRANSACTION + it);
@@ -113,7 +113,8 @@ impl Workload {
         });
     }
 
-    /// Compares one replica with the model. Returns how many committed records it has compacted.
+    /// Compares one replica with the expected records. Returns how many committed records
+    /// compaction has removed from it.
     fn check(&mut self, cluster: &Cluster, broker: usize, partition: usize) -> usize {
         let replica = format!("{TOPIC}-{partition} on broker {broker}");
         let records = eventually(&format!("{replica} has the last receipt"), || {

@@ -48,7 +48,7 @@ fn changes_to_topics_return_once_a_lagging_broker_has_them() {
         cluster.json("brokers cordon 3");
         assert_eq!(replicas_after("brokers drain 1"), json!([[2], [2]]));
 
-        // A broker that does not respond is not waited for.
+        // Pause a broker, to check that admin commands do not wait for an unresponsive one.
         cluster.json("pause broker 2");
         cluster.json(&format!("topics delete orders --yes --bootstrap {}", brokers[0]));
         assert_eq!(cluster.json(&format!("topics list --bootstrap {}", brokers[2])), json!([]));

@@ -12,7 +12,7 @@ use tests::{Cluster, SHORT_TIMEOUTS, eventually, with_cluster};
 struct Proxy {
     port: u16,
     bytes: Arc<AtomicU64>,
-    /// Both ends of every connection; `None` once it is disconnected.
+    /// The sockets of all proxied connections. `None` once the proxy is disconnected.
     open: Arc<Mutex<Option<Vec<TcpStream>>>>,
 }
 

@@ -76,7 +76,8 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
         assert!(!has_throttles(cluster));
         assert_eq!(replicas(cluster, "orders"), [[2]; 2]);
 
-        // The new partition is empty, so its reassignment completes. The others are cancelled.
+        // Add an empty partition, whose reassignment completes despite the throttle. The other
+        // partitions' reassignments are cancelled below.
         cluster.json("topics alter orders --partitions 3");
         cluster.json("topics move orders:2 --to 2,1");
         let command = cluster.janus("topics move orders --to 1 --throttle 1kB").start();

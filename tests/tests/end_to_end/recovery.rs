@@ -19,7 +19,7 @@ fn victims(cluster: &Cluster) -> Vec<String> {
     ids.map(|id| format!("{kind} {id}")).collect()
 }
 
-/// Takes the disks of servers away, or brings them back.
+/// Renames each server's directory `from` to `to`, to simulate losing a disk or getting it back.
 fn move_disks(cluster: &Cluster, servers: &[String], from: &str, to: &str) {
     for server in servers {
         let folder = cluster.data().join(server.replace(' ', "-"));
@@ -150,7 +150,8 @@ fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     });
 }
 
-/// The standbys must wait until the paused controller's session expires.
+/// `janus mode recover` must refuse to run while the standbys are only waiting for a paused
+/// controller's ZooKeeper session to expire.
 #[test]
 fn a_controller_that_is_only_silent_is_not_taken_for_a_lost_store() {
     with_cluster_in(

@@ -165,7 +165,8 @@ impl Operator<'_> {
         self.start(103);
     }
 
-    /// Keeps `to` stopped until the leader `from` has purged the entries that it lacks.
+    /// Forces a raft snapshot transfer: keeps controller `to` stopped until the leader `from` has
+    /// purged the entries that `to` lacks.
     fn send_snapshot(&self, from: i32, to: i32) {
         self.elect(from);
         self.stop(to);
@@ -191,7 +192,7 @@ impl Operator<'_> {
         self.cluster.json(&format!("stop controller {controller}"));
     }
 
-    /// Starts a controller of the mixed cluster.
+    /// Starts a controller: `NEW` with the new release, and any other with the old one.
     fn start(&self, controller: i32) {
         let release = if controller == NEW { self.new } else { self.old };
         let start = self.cluster.janus_of(release, &format!("start controller {controller}"));

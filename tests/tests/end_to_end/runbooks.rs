@@ -110,7 +110,8 @@ fn produce(cluster: &Cluster, topic: &str, partition: i32, offsets: Range<u32>) 
         .success();
 }
 
-/// Checks that the partition has `count` records at their offsets, and continues after them.
+/// Checks that the partition has `count` records at their expected offsets, and accepts new records
+/// after them.
 fn verify(cluster: &Cluster, topic: &str, partition: i32, count: u32) {
     cluster.wait_until_in_sync();
     produce(cluster, topic, partition, count..count + 10);
@@ -132,7 +133,8 @@ fn begin(cluster: &Cluster) {
     produce(cluster, "orders", 0, 0..10);
 }
 
-/// Makes changes that broker 1 and an older copy of the metadata miss.
+/// Kills broker 1, then produces records and changes topics, so that its logs and any earlier
+/// metadata backup are stale.
 fn continue_without_broker_1(cluster: &Cluster) {
     cluster.json("kill broker 1");
     produce(cluster, "orders", 0, 10..110);
@@ -246,8 +248,8 @@ fn rolling_backup() {
     });
 }
 
-/// The newest backup records `first` as the leader of a term. The controllers restored from the two
-/// older backups elect `second` in that same term.
+/// Restores the controllers from backups of different ages. The newest backup records one raft
+/// leader for a term, and the other two controllers elect a different one in that same term.
 #[test]
 fn backups_of_controllers_with_two_leaders_in_one_term() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
@@ -289,7 +291,8 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
     });
 }
 
-/// Loses the quorum. Only controller 101 keeps its disk, and in its metadata broker 1 still leads.
+/// Destroys the raft quorum by wiping every controller but 101, whose stale metadata still has
+/// broker 1 as the partition leader.
 fn lose_quorum(cluster: &Cluster) {
     begin(cluster);
     cluster.json("stop controller 101");
@@ -361,7 +364,8 @@ fn lost_disk() {
         cluster.expect_error("orders-0");
         create_orders(cluster, &["min.insync.replicas=1"]);
         produce(cluster, "orders", 0, 0..10);
-        // Broker 2 comes first in the assignment, but broker 3 has the longer log.
+        // Stop broker 2, so that broker 3 gets the longer log although it comes later in the
+        // assignment.
         cluster.json("stop broker 2");
         produce(cluster, "orders", 0, 10..110);
         each(cluster, "stop", &["broker 3", "broker 1"]);
@@ -417,7 +421,8 @@ fn halted_followers_and_strays() {
         create_orders(cluster, &[]);
         produce(cluster, "orders", 0, 0..10);
         copy(log(1, "orders-0"), cluster.folder().join("backup"));
-        // The last record tells the followers that the others are committed.
+        // Send the last record separately, so that the followers learn that the earlier ones are
+        // committed.
         produce(cluster, "orders", 0, 10..109);
         produce(cluster, "orders", 0, 109..110);
         each(cluster, "kill", &["broker 2", "broker 3"]);

@@ -62,7 +62,7 @@ fn assert_ensemble_needs_a_login(cluster: &Cluster) {
         stream.read_exact(&mut response).unwrap();
         response
     };
-    // The first frame opens a session.
+    // Send a ZooKeeper connect request, which opens an anonymous session.
     exchange(&[0, 0, 0, 30_000, 0, 0, 16], &[0; 16]);
     for path in ["/", "/zookeeper/quota", "/janus", "/janus/controller"] {
         // Send SetData with empty data and a version that no znode has.

@@ -183,7 +183,7 @@ fn compaction_keeps_the_last_value_of_every_key() {
             let records = (0..50).map(|key| format!("key-{key}:{round}\n"));
             write(&records.collect::<String>());
         }
-        // A tombstone.
+        // Write a tombstone for `key-7`.
         write("key-7:\n");
         // The active segment is never compacted, so keep producing to roll it.
         let kept = eventually("old values are gone", || {

@@ -1,4 +1,4 @@
-//! A metadata store that is empty, outdated or edited does not serve, and no record is lost.
+//! Tests that servers reject an empty, outdated or edited metadata store, and lose no record.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -155,7 +155,7 @@ fn followers_halt_when_their_leader_lacks_committed_records() {
             copy(&log(topic), &cluster.folder().join(topic));
             produce(cluster, topic, 10..110);
         }
-        // Broker 1 is the last in the ISR, and returns with older logs.
+        // Make broker 1 the last ISR member. It is then restarted with older logs.
         cluster.kill("broker 2");
         cluster.kill("broker 3");
         eventually("broker 1 is alone", || {

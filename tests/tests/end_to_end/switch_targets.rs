@@ -1,5 +1,5 @@
-//! A mode switch leaves an ensemble alone that belongs to another cluster, or that Janus cannot
-//! use.
+//! Tests that a mode switch does not modify a ZooKeeper ensemble that belongs to another cluster,
+//! or that Janus cannot use.
 
 use tests::{Cluster, Ensemble, Mode, eventually, with_cluster_in};
 use tokio::runtime::Runtime;

@@ -22,11 +22,12 @@ use crate::load::{assert_nothing_broken, under, wait_until_it_flows};
 
 /// Seconds of load without a switch, for comparison.
 const QUIET_SECONDS: u64 = 3;
-/// Repetitions of the experiment. Each kind of kill runs twice, once per switch direction.
+/// How many mode switches are interrupted by a kill. Each kind of kill runs twice, once per switch
+/// direction.
 const DEATHS: usize = 6;
 /// The interval between topic changes.
 const CHANGES_INTERVAL: Duration = Duration::from_millis(100);
-/// One in this many new topics is kept.
+/// The test keeps one in this many of the topics that it creates, and deletes the others.
 const TOPICS_FOR_EACH_THAT_STAYS: usize = 5;
 
 fn other(mode: Mode) -> Mode {
@@ -41,7 +42,7 @@ fn switches() -> usize {
     given.map_or(sized(2, 4), |given| given.parse().expect("JANUS_SWITCHES is a number"))
 }
 
-/// The processes of brokers and controllers.
+/// The process IDs of all brokers and controllers.
 fn processes(cluster: &Cluster) -> Vec<Value> {
     let status = cluster.status();
     let servers = ["brokers", "controllers"].map(|kind| status[kind].as_array().unwrap().clone());

@@ -12,7 +12,7 @@ use tests::{
 };
 use tokio::runtime::Runtime;
 
-/// Where the trees may differ, and why.
+/// The allowed differences between Janus's and Kafka's znode trees, each with its reason.
 const DIFFERENCES: &str = include_str!("znode_differences.txt");
 
 /// The broker that is killed.
@@ -25,7 +25,7 @@ const SMALL: [(&str, &str); 7] = [
     ("background.threads", "2"),
     ("num.recovery.threads.per.data.dir", "1"),
     ("log.cleaner.dedupe.buffer.size", "33554432"),
-    // Long enough for servers that are starved of CPU.
+    // Use a session timeout that is long enough for servers that are starved of CPU.
     ("zookeeper.session.timeout.ms", "6000"),
     ("zookeeper.connection.timeout.ms", "60000"),
 ];
@@ -59,7 +59,7 @@ const COMMANDS: [(&str, &str); 9] = [
     ),
 ];
 
-/// Runs the commands and waits until their effects are complete.
+/// Runs the admin commands in `COMMANDS`, and waits until their effects are complete.
 fn command(bootstrap: &str, ensemble: &Ensemble) {
     for (script, words) in COMMANDS {
         kafka_tool(script, &format!("--bootstrap-server {bootstrap} {words}")).success();
@@ -190,7 +190,7 @@ pub(crate) fn zk_cli(cluster: &Cluster, command: &str) -> String {
     finished.stdout
 }
 
-/// The JSON in what `get` prints.
+/// Reads a znode with `zkCli.sh get`, and parses its JSON.
 fn get(cluster: &Cluster, path: &str) -> Value {
     let printed = zk_cli(cluster, &format!("get {path}"));
     let line = printed.lines().find(|line| line.starts_with('{'));

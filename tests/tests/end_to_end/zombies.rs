@@ -110,7 +110,7 @@ fn a_controller_that_was_replaced_decides_nothing_when_it_resumes() {
     });
 }
 
-/// Opens a connection in advance, before the fault.
+/// Connects to a controller. Call it before that controller is paused.
 fn connect_to(cluster: &Cluster, controller: i64, runtime: &Runtime) -> ControllerClient {
     let status = cluster.status();
     let controllers = status["controllers"].as_array().unwrap();

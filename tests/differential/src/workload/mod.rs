@@ -1,7 +1,8 @@
-//! Generates an episode: seeded requests on its own topics, group and producers.
+//! Generates an episode: the random requests of one seed, which has its own topics, group and
+//! producers.
 //!
-//! The generator follows the responses as a client would, so most requests are valid and reach
-//! deep states. Each field is replaced by an invalid or unusual value with a small probability.
+//! The generator follows the responses as a client would, so most requests are valid and reach deep
+//! states. Each field is replaced by an invalid or unusual value with a small probability.
 
 mod configs;
 mod groups;
@@ -91,7 +92,7 @@ impl Workload<'_> {
         self.call_in("CreateTopics", 2..=4, json!({"Topics": topics}))?;
         self.refresh_topics()?;
         self.create_group()?;
-        // Each episode stresses a different mix of features.
+        // Choose a different mix of operations for each seed.
         let mut operations: Vec<fn(&mut Self) -> Result<()>> = Vec::new();
         operations.extend([Self::produce, Self::read, Self::offset_request].repeat(2));
         for (operation, weight) in [
@@ -117,7 +118,7 @@ impl Workload<'_> {
         Ok(result)
     }
 
-    /// Sends a request in any version.
+    /// Sends a request in a randomly chosen API version.
     fn call(&mut self, api: &str, body: Value) -> Result<Value> {
         let all = self.session.codec.layout(&format!("{api}Request"), 0)?.message.versions;
         let min = if self.chance(30) { all.max } else { all.min };

@@ -1,4 +1,4 @@
-//! Produce requests, and transactions in both protocols.
+//! Generates Produce requests, and classic and KIP-890 transactions.
 
 use std::collections::BTreeMap;
 
@@ -85,7 +85,7 @@ impl Workload<'_> {
         })
     }
 
-    /// Adopts the id and epoch of a response, if it has them.
+    /// Stores the producer id and epoch from a response, if it has them.
     fn update_producer(&mut self, kind: Kind, response: &Value) {
         if succeeded(response) && response["ProducerId"].is_string() {
             let (id, epoch) = (response["ProducerId"].clone(), number(&response["ProducerEpoch"]));

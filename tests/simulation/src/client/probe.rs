@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub struct Probe {
     pub acknowledged: RefCell<Vec<Time>>,
-    /// An additional backoff after the next failure.
+    /// An extra delay before the producer retries its next failed request.
     pub backoff: Cell<Duration>,
 }
 

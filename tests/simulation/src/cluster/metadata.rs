@@ -199,8 +199,8 @@ impl Metadata {
             known.alone_since.clear();
             known.leading.clear();
             if !tampered {
-                // Reload the image: it lacks the commits whose response was lost while checks were
-                // suspended.
+                // Reload the metadata image from the active store. While that store awaited
+                // recovery, this observer missed the commits whose response was lost.
                 known.image = known.succession.image();
             }
         }

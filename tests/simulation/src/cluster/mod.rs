@@ -43,7 +43,7 @@ const CLIENT_PORT: u16 = 9092;
 const REPLICATION_PORT: u16 = 9094;
 const CONTROLLER_PORT: u16 = 9093;
 
-/// How the controllers of a cluster agree.
+/// The coordination mode: where the controllers store metadata and elect the active controller.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize,
 )]
@@ -95,7 +95,7 @@ impl Layout {
         self.server_nodes().end
     }
 
-    /// Where the operator's commands run.
+    /// The simulated node on which the operator's commands run.
     pub fn operator_node(&self) -> NodeId {
         self.client_node() + 1
     }
@@ -157,7 +157,8 @@ pub struct Cluster {
     /// The paths of replicas that faults made unreadable, oldest first. Their log directories may
     /// have gone offline.
     pub unreadable_replicas: Vec<PathBuf>,
-    /// The highest feature level that each server that is not upgraded supports when it starts.
+    /// The highest supported feature level of each server that still simulates an older release. It
+    /// applies when the server starts.
     pub caps: BTreeMap<NodeId, i16>,
     /// Every start of a broker process: its id and the time.
     pub broker_starts: Vec<(i32, Time)>,

@@ -9,8 +9,8 @@ use crate::history::History;
 
 const SECRET: &[u8] = b"the secret of a simulated cluster";
 
-/// Writes the secret into `folder` if the history needs one, and returns the settings that refer to
-/// it.
+/// Writes the servers' shared secret into `folder` if the scenario needs one, and returns the
+/// settings that refer to it.
 pub(super) fn settings(history: &History, folder: &Path) -> Vec<String> {
     if !history.settings.iter().any(|it| it.key == "authorizer.class.name") {
         return Vec::new();

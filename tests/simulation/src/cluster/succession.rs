@@ -31,7 +31,8 @@ pub struct Succession {
     /// Whether a fault has wiped, replaced or corrupted a metadata store. Until the operator has
     /// recovered it, stores may roll back or diverge.
     tampered: bool,
-    /// The metadata store and controller epoch that were last active. Set only while `tampered`.
+    /// The metadata store and controller epoch that were last active. Set only while a wiped or
+    /// replaced store awaits recovery.
     used: Option<(StoreName, ControllerEpoch)>,
     /// The generation (a counter of mode switches and recoveries) that the last metadata recovery
     /// started. Replaced stores may still accept writes, which have no effect.
@@ -101,7 +102,8 @@ impl Succession {
         serving.map(|it| Position { epoch: it.epoch, offset: it.offset }).unwrap_or_default()
     }
 
-    /// The highest metadata offset seen in `store`, or 0 while the checks are suspended.
+    /// The highest metadata offset seen in `store`, or 0 while a wiped or replaced store awaits
+    /// recovery.
     pub fn offset(&self, store: StoreName) -> Offset {
         self.stores.get(&store).filter(|_| !self.tampered).map_or(0, |it| it.offset)
     }
@@ -132,8 +134,8 @@ impl Succession {
         self.succeed(store).map(drop)
     }
 
-    /// Advances the checker's view of `store` to the active controller's `image`. While `tampered`,
-    /// that view can move backward when another controller loads older metadata.
+    /// Advances the checker's view of `store` to the active controller's `image`. After a store was
+    /// wiped or replaced, that view can move backward when another controller loads older metadata.
     pub fn resumed(&mut self, store: StoreName, offset: Offset, image: &ClusterImage) {
         let contents = self.stores.entry(store).or_default();
         if self.tampered && contents.offset < offset {
@@ -190,9 +192,9 @@ impl Succession {
         Ok(Commit::Copy)
     }
 
-    /// Classifies a commit and tracks the active store while `tampered`. A store counts as active
-    /// if a recovery created it, it committed a broker's request, or the active store switched to
-    /// it.
+    /// Classifies a commit and tracks the active store while a wiped or replaced store awaits
+    /// recovery. A store counts as active if a recovery created it, it committed a broker's
+    /// request, or the active store switched to it.
     fn follow(&mut self, store: StoreName, epoch: ControllerEpoch, records: &[Record]) -> Commit {
         let generation = epoch.generation;
         let image = &self.stores[&store].image;

@@ -191,7 +191,7 @@ fn is_detectable(batches: &[StoredBatch], index: usize, bit: u8) -> bool {
     is_adjacent && (start < before.2.end || start + batch.2.end - batch.2.start > after.2.start)
 }
 
-/// The batches up to the first corrupt one of each file, except for files with a corrupt base
+/// Lists each segment's batches up to its first corrupt one. Skips segments with a corrupt base
 /// offset.
 fn stored_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
     let mut found = Vec::new();

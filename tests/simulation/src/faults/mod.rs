@@ -160,7 +160,8 @@ impl Faults {
             }
         }
         self.restart(now, cluster, evidence);
-        // End faults one at a time, because ending an operator fault inspects those still active.
+        // Remove faults from `active` one at a time, because ending an `OperatorFault` inspects the
+        // faults that are still active.
         while let Some(index) = self.active.iter().position(|(until, _)| *until <= now) {
             let (until, fault) = self.active.remove(index);
             match self.end(&fault, cluster) {
@@ -199,8 +200,8 @@ impl Faults {
             self.newest = Some((what.clone(), now));
             let lasts = lasts_ms * MILLISECOND;
             if self.storage.history.overlap && may_destroy(&what) {
-                // Check first, so that the fault does not mask data loss that a broker has already
-                // caused.
+                // Check for lost records before injecting the fault, which could mask a loss that a
+                // broker has already caused.
                 check_last_copies(&self.storage.history, cluster, evidence);
             }
             let detail = self.begin(&what, now + lasts, cluster, evidence);
@@ -524,7 +525,7 @@ fn process_of(fault: &FaultKind) -> Option<Machine> {
     }
 }
 
-/// The fault's keyword in the text format.
+/// The keyword for this kind of fault in scenario files.
 fn kind_of(fault: &FaultKind) -> String {
     fault.to_string().split(' ').next().unwrap_or_default().to_owned()
 }

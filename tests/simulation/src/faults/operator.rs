@@ -19,8 +19,8 @@ use crate::system_calls::kernel;
 
 /// How long a server is down when the operator restarts it.
 const RESTART: Time = 100 * MILLISECOND;
-/// How long after the last fault the operator inspects the brokers' logs, if the commands have not
-/// helped.
+/// How long after the last fault the simulated operator inspects the brokers' logs, if the recovery
+/// commands have not repaired the cluster.
 const READS_LOGS_AFTER: Time = 10 * SECOND;
 /// How long the runbook may take while no fault is active.
 const RUNBOOK_TIMEOUT: Time = 120 * SECOND;

@@ -34,8 +34,8 @@ pub(super) struct Storage {
     /// Whether a fault has destroyed data since the last call of `review_losses`.
     has_destroyed: bool,
     /// The partitions, as `TOPIC-INDEX`, that had an unclean election at feature level 1. That
-    /// level does not persist the fact, so a follower that returns after a controller failover
-    /// halts until the operator acts.
+    /// level does not persist unclean elections, so a follower that returns after a controller
+    /// failover stops replicating until the operator acts.
     unproven_elections: BTreeSet<String>,
     /// The brokers that have had I/O errors. They may run without one of their log directories.
     pub(super) failed_disks: BTreeSet<NodeId>,

@@ -23,14 +23,16 @@ pub enum Family {
     Unclean,
     /// Batches are corrupted on several running replicas.
     Corruption,
-    /// The power fails at an arbitrary disk call of a roll, a compaction or a move.
+    /// The power fails at a random disk operation during a segment roll, a compaction or a move
+    /// between log directories.
     CrashPoint,
     /// Brokers stay down for about the timeout after which the controller reassigns their replicas.
     Healing,
 }
 
 impl Family {
-    /// The families that seeds use by default. Any other is experimental, and needs `--family`.
+    /// The fault families that scenarios are generated from by default. Any other is experimental,
+    /// and needs `--family`.
     pub const ON: &[Self] = &[
         Self::Roll,
         Self::Return,

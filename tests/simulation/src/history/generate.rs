@@ -1,7 +1,7 @@
-//! Generates a history from a seed.
+//! Generates a history (a test scenario) from a seed.
 //!
 //! Each seed enables only a few operations, settings and faults, because with all of them one bug
-//! would mask another. Histories are short, so that many can run. Some are built around a scenario
+//! would mask another. Histories are short, so that many can run. Some are built around a situation
 //! that is known to be difficult (`situations`).
 
 use super::{
@@ -40,7 +40,7 @@ const EXPIRATIONS_ONE_IN: u64 = 8;
 /// `storage` generates.
 const SCRUBBING_ONE_IN: u64 = 4;
 
-/// Optional client behavior in a history, in addition to producing and consuming.
+/// Optional client behavior in a generated scenario, in addition to producing and consuming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Feature {
     Ends,
@@ -59,7 +59,7 @@ enum Feature {
     Quiet,
 }
 
-/// The kinds of faults that a history can enable.
+/// The kinds of faults that a generated scenario can contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Kill,
@@ -220,7 +220,8 @@ impl Draw {
                 settings.push(setting("segment.ms", self.between(200, 2_000)));
                 settings.push(setting("delete.retention.ms", self.below(1_000)));
             } else if has(Feature::Retention) {
-                // A segment must be able to hold the largest batch of small records.
+                // Keep the segment size large enough for the largest generated batch of small
+                // records.
                 settings.push(setting("retention.bytes", self.between(1, 40) * 1_000));
                 settings.push(setting("internal.segment.bytes", self.between(12, 20) * 1_000));
             }
@@ -429,7 +430,7 @@ impl Draw {
     }
 }
 
-/// Whether an operation is worth repeating.
+/// Whether a generated step may run this operation many times in a row.
 fn repeats(operation: &Operation) -> bool {
     match operation {
         Operation::Produce { bytes, .. } => *bytes < 10_000,

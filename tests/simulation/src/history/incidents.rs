@@ -62,7 +62,8 @@ impl Incident<'_> {
         self.add_topic(TOPIC, 2);
         let writes = [produce(TOPIC, 0), produce(TOPIC, 1)];
         let changes_ms = self.backup_ms + 450;
-        // Separate producers, so that each requests its producer id at a different stage.
+        // Start producers at three different times, so that producer ids are requested before the
+        // backup, after it, and around the fault.
         for at_ms in [0, changes_ms, self.at_ms + self.draw.below(self.lasts_ms + 500)] {
             let producer = *self.draw.one_of(&[Producer::Idempotent, Producer::Once]);
             add_client(self.history, producer, [&[wait(at_ms)], &writes[..]].concat());

@@ -1,4 +1,5 @@
-//! A history as data: a cluster, its clients' operations, and a fault schedule.
+//! Defines a history, which is a test scenario: a cluster, its clients' operations, and a fault
+//! schedule.
 //!
 //! A history is generated from a seed (`generate`) or parsed from a file (`text`). Its execution is
 //! deterministic, down to each packet. Failed histories are kept as files, because a later
@@ -30,12 +31,12 @@ pub use text::parse;
 
 pub use crate::kernel::Activity;
 
-/// The complete input of a simulation run.
+/// A test scenario: the complete input of a simulation run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History {
-    /// A description of what the history tests.
+    /// A description of what the scenario tests.
     pub comment: Vec<String>,
-    /// Marks a known failure, and names the fix that it waits for.
+    /// If set, the scenario is expected to fail, and this text describes the missing fix.
     pub fails_until: Option<String>,
     /// The seed of all remaining randomness: latencies, scheduling and ids.
     pub seed: u64,
@@ -388,7 +389,7 @@ impl History {
         self.settings.iter().rfind(|it| it.key == key).map(|it| &*it.value)
     }
 
-    /// Whether idle producers and transactional ids expire within the history.
+    /// Whether idle producers and transactional ids expire during this scenario.
     pub fn has_expirations(&self) -> bool {
         self.setting("producer.id.expiration.ms").is_some()
     }

@@ -167,7 +167,7 @@ fn replaced_unheard(draw: &mut Draw, history: &mut History) {
     let brokers = replicas(history);
     let at_ms = draw.between(200, 1_000);
     if draw.one_in(2) {
-        // The followers return after the leader's session has expired.
+        // Stop both followers until after the leader's broker session has expired.
         for (follower, later_ms) in brokers[1..].iter().zip([0, 100]) {
             add_fault(history, at_ms + later_ms, 4_500, FaultKind::Terminate(*follower));
         }

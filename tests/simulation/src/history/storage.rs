@@ -35,8 +35,8 @@ enum Kind {
     RestoredDisk,
     /// One replica is down, and the others fail just as it returns.
     Alternation,
-    /// After an `Alternation` fault, the partition is reassigned away from the failed replicas and
-    /// back.
+    /// One replica is down, and the others fail just as it returns. The partition is then
+    /// reassigned away from the failed replicas and back.
     Stray,
     /// A broker is down for long enough that the controller reassigns its replicas.
     Absence,

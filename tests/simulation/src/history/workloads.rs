@@ -238,7 +238,8 @@ fn kill_stalled_leaders(
     }
 }
 
-/// Members of both protocols join and leave, which converts the group back and forth.
+/// Adds classic and KIP-848 members that join and leave one group, converting it between the two
+/// protocols.
 fn group(draw: &mut Draw, history: &mut History) {
     for (key, value) in [
         ("session.timeout.ms", Member::SESSION_MS),

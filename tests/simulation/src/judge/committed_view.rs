@@ -20,7 +20,7 @@ use crate::kernel::{MILLISECOND, WALL_AT_START};
 #[derive(Default)]
 struct View {
     offsets: Range<i64>,
-    /// The numbers of non-transactional and committed records, by offset.
+    /// Maps the offset of each non-transactional or committed record to the record's unique number.
     visible: BTreeMap<i64, u64>,
     /// The records of open transactions, by producer id.
     open: BTreeMap<i64, BTreeMap<i64, u64>>,

@@ -13,7 +13,8 @@ use crate::system_calls::kernel;
 
 /// How long after another fault a broker may still be without a controller.
 const RECONNECT_MAX: Time = 4 * SECOND;
-/// The time within which a full log directory must drop a partially re-replicated log.
+/// How long a broker may take to free space in a full log directory by deleting a partially
+/// re-replicated log.
 const DROP_MAX: Time = 2 * SECOND;
 
 /// Checks that log directory faults affect only their own replicas. `last_fault` is when any other

@@ -56,7 +56,8 @@ pub struct Evidence {
     /// Topics that had more replica failures than Janus guarantees to tolerate. They may be
     /// unreadable, but a successful read must return every record.
     pub beyond_the_model: BTreeSet<String>,
-    /// An operator fault destroyed metadata, so a recovery may have undone the deletion of a topic.
+    /// Whether a fault destroyed metadata, so that restoring older metadata may have brought back a
+    /// deleted topic.
     pub metadata_lost: bool,
     /// Whether a fault has wiped or replaced a metadata store. ZooKeeper may then hold another
     /// cluster's znodes.
@@ -103,7 +104,7 @@ pub struct Log {
     pub partition: Partition,
     pub history: lab_history::History,
     key: Key,
-    /// The numbers of all records that clients have sent.
+    /// The unique identifying numbers of all records that clients have sent.
     sent: Vec<u64>,
     /// The (offset, record number) of records that were committed before a permitted data loss and
     /// survived it. Brokers need not serve them, but must keep them on some disk.

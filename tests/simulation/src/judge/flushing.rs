@@ -14,7 +14,7 @@ use crate::cluster::id_of;
 use crate::history::{History, Operation, Partition};
 use crate::system_calls::kernel;
 
-/// Whether `topic` has `flush.messages=1` throughout the history.
+/// Whether `topic` has `flush.messages=1` throughout the scenario.
 pub fn syncs_every_record(history: &History, topic: &str) -> bool {
     let is_altered = history.clients.iter().flat_map(|it| &it.steps).any(|step| {
         matches!(&step.operation, Operation::Alter { topic: name, setting } if name == topic && setting.key == "flush.messages")

@@ -48,8 +48,8 @@ pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Ev
     }
 }
 
-/// Exempts the records that a fault has just erased from every disk from the last-copy check. Call
-/// it before any broker runs again.
+/// Exempts the records that a fault has just erased from every disk, so that brokers are not blamed
+/// for losing them. Call it before any broker runs again.
 pub fn excuse_destroyed(cluster: &Cluster, evidence: &mut Evidence) {
     for ((topic, _), log) in &mut evidence.logs {
         let destroyed = on_no_disk(cluster, *topic, log, log.formerly_committed.clone());

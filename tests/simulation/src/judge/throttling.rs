@@ -16,8 +16,8 @@ use crate::kernel::{SECOND, Time};
 pub struct ThrottledCopies(BTreeMap<i32, BTreeMap<TopicPartition, u64>>);
 
 impl ThrottledCopies {
-    /// The recovery delay that the throttle explains. Zero unless every out-of-sync replica is
-    /// being added by a reassignment.
+    /// The extra recovery time to allow for throttled replication. Zero unless every out-of-sync
+    /// replica is being added by a reassignment.
     pub fn delay(&mut self, history: &History, cluster: &Cluster) -> Time {
         let rate = history.setting("janus.healing.throttled.rate");
         let Some(rate) = rate.and_then(|it| it.parse::<u64>().ok()) else { return 0 };

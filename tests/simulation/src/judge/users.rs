@@ -10,7 +10,7 @@ pub enum Access {
     Revoked,
 }
 
-/// The last acknowledged change for a user.
+/// The last acknowledged grant or revocation of a user's ACL, credential and quota.
 pub struct AccessChange {
     pub attempts: u32,
     access: Access,

@@ -53,7 +53,8 @@ pub(super) type FileId = (u64, u64);
 /// A file with contents that are not durable.
 struct Unsynced {
     node: NodeId,
-    /// Orders files by their first write, because inode numbers differ between runs of a history.
+    /// A sequence number that orders files by their first write. Inode numbers would differ between
+    /// runs.
     number: u64,
     /// The simulator's own descriptor for the file, which stays valid if the file is renamed.
     file: OwnedFd,

@@ -30,8 +30,8 @@ pub(super) struct Names {
 /// A directory with changes that are not durable.
 struct Directory {
     node: NodeId,
-    /// Orders directories by their first change, because inode numbers differ between runs of a
-    /// history.
+    /// A sequence number that orders directories by their first change. Inode numbers would differ
+    /// between runs.
     number: u64,
     descriptor: OwnedFd,
     /// The directory's unsynced changes, oldest first.

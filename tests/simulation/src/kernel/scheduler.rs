@@ -61,7 +61,7 @@ impl Kernel {
 
     pub fn end_turn(&mut self) {
         self.running = Running::History;
-        // From now on, a write to its eventfd makes the process runnable again.
+        // Clear `idle`, so that a write to the process's eventfd makes it runnable again.
         self.nodes[self.current].idle = false;
     }
 
@@ -79,8 +79,8 @@ impl Kernel {
         true
     }
 
-    /// The events for the current node's `epoll_wait`. `Err` means that its turn ends, and the
-    /// caller must wake the scheduler.
+    /// Returns the events for the current node's `epoll_wait`. `Err` means that the process blocks,
+    /// and the caller must wake the scheduler.
     pub fn wait(
         &mut self,
         max: usize,

@@ -59,7 +59,7 @@ impl Controller {
             generation: self.generation.into(),
             home: Name(self.home),
             target: (self.target != NONE).then_some(Name(self.target)),
-            // Unused in this model, where a recovery raises the generation directly.
+            // Leave this at 0: the model's metadata recovery raises the store generation directly.
             lost_before: 0,
         }
     }
@@ -104,7 +104,8 @@ struct Store {
     image: u8,
     term: u8,
     leader: u8,
-    /// While this store is a target: the source position that its leader has copied.
+    /// The position in the old store's metadata up to which this store, as a switch's target, has
+    /// copied.
     copied: Position,
     /// The newest metadata image that this store, as a switch's target, has confirmed copying. A
     /// confirmation may arrive arbitrarily late, even from a deposed leader.
@@ -134,12 +135,12 @@ enum Act {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Controller {
     life: Life,
-    /// The generation of `home`, the last serving store that this controller knows. Both are on its
-    /// disk.
+    /// The generation (the counter of mode switches and recoveries) of `home`, the last active
+    /// store that this controller knows. Both are on its disk.
     generation: u8,
     home: u8,
-    /// The second store that the controller has open: a switch's target, or the successor of
-    /// `home`.
+    /// The second metadata store that the controller has open: a switch's target, or the store that
+    /// has replaced the controller's current one (`home`).
     target: u8,
     act: Act,
     /// The active controller's term. Like `image` and `next`, it is kept only in memory.
@@ -158,7 +159,7 @@ pub(crate) struct World {
     brokers: [Position; BROKERS],
     /// The position of the newest metadata change that any store has ever accepted.
     truth: Position,
-    /// Raft groups that have been planned so far.
+    /// The number of raft groups allocated so far, including those planned as a switch's target.
     groups: u8,
     ensemble_off: bool,
     faults_left: u8,
@@ -209,7 +210,8 @@ struct Rules {
     hint_names_target: bool,
     /// Controllers keep the old metadata store open until the switch's target store is active.
     source_stays_open: bool,
-    /// Stores reject changes under a generation older than their `ModeRecord`.
+    /// Whether a store rejects metadata changes from an older generation (the counter of mode
+    /// switches and recoveries) than its own.
     changes_check_generation: bool,
     /// A store rejects a request to become a switch's target or the active store if the request's
     /// generation is older than its own.
@@ -225,7 +227,8 @@ struct Rules {
     /// After a commit with an unknown outcome, a controller reloads the store before it writes
     /// again.
     unknown_reloads: bool,
-    /// A store's leader becomes active only if the store's own `ModeRecord` names it as serving.
+    /// Whether a store's leader becomes the active controller only if that store's `ModeRecord`
+    /// marks the store as active.
     mode_names_store: bool,
     /// A controller does not become active on a store whose generation is older than the one
     /// recorded on the controller's disk.
@@ -237,9 +240,11 @@ struct Rules {
     watch_first: bool,
     /// Brokers reject metadata that is older than their own.
     brokers_compare: bool,
-    /// Controller epochs include the store generation.
+    /// Whether controller epochs include the store generation, which counts mode switches and
+    /// recoveries.
     generations: bool,
-    /// A controller that learns of a newer generation resigns, even if the store is the same.
+    /// Whether the active controller resigns when it learns of a later mode switch or recovery,
+    /// even one that leads to the same store.
     generation_ends_term: bool,
 }
 

@@ -9,7 +9,8 @@ use super::{
 use crate::explorer::Kind;
 
 impl Switch {
-    /// Whether the store of an active controller would accept what it sends now.
+    /// Whether the metadata store would accept a write from controller `c`, which considers itself
+    /// active.
     fn accepts(&self, world: &World, c: u8) -> bool {
         let it = world.controllers[c as usize];
         let store = world.stores[it.home as usize];
@@ -151,7 +152,8 @@ impl Switch {
         }
     }
 
-    /// The steps of the target store's leader.
+    /// Passes to `take` each possible step of controller `t` as the leader of a switch's target
+    /// store.
     pub(super) fn prepare(&self, world: &World, t: u8, take: &mut dyn FnMut(Kind, Step, World)) {
         let (rules, it) = (self.rules, world.controllers[t as usize]);
         let target = it.target;
@@ -163,8 +165,8 @@ impl Switch {
             take(Kind::Program, Step { text, controller: t, store: target }, next);
         };
 
-        // Step 2: copy from any controller that claims to be active with this store as its target.
-        // It may have been deposed without knowing it.
+        // Step 2 of a switch: copy the metadata into the target store. The source is any controller
+        // that claims to be active and switching to this store, even a deposed one.
         for a in 0..CONTROLLERS as u8 {
             let active = world.controllers[a as usize];
             let position = world.position(a);
@@ -237,7 +239,8 @@ impl Switch {
         }
     }
 
-    /// The steps by which a controller discovers the serving store and the target.
+    /// Passes to `take` the steps in which controller `c` discovers the active metadata store and a
+    /// switch's target store.
     pub(super) fn look(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         let home = world.stores[it.home as usize].mode;
@@ -283,7 +286,8 @@ impl Switch {
         }
     }
 
-    /// Leader elections, and the activation of the winner.
+    /// Passes to `take` the steps in which controller `c` wins a store's election or becomes
+    /// active.
     pub(super) fn elect(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         for s in (0..STORES as u8).filter(|s| world.has_open(c, *s)) {
@@ -307,8 +311,9 @@ impl Switch {
                 (true, true) => it.hint().serves(store.mode.stored().as_ref()),
                 (true, false) => store.mode.serves == s,
             };
-            // With either rule disabled, a controller may become active on any store that it leads,
-            // including a switch's target.
+            // Let a controller become active only on its own recorded store. If a mutant disables
+            // one of the two rules below, any store that it leads will do, including a switch's
+            // target.
             let at_home = s == it.home || !rules.mode_names_store || !rules.hint_outranks_store;
             let idle = it.act == Act::Standby || it.home != s;
             if store.leader == c && at_home && serves && idle && world.available(s) {
@@ -414,7 +419,8 @@ impl Switch {
             }
         }
         for store in next.stores.iter_mut().filter(|store| store.leader == c) {
-            // Until the next election, a dead leader is indistinguishable from no leader.
+            // Clear the store's leader: until the next election, a dead leader behaves like no
+            // leader.
             store.leader = NONE;
         }
         next.stand_by(c);

@@ -23,7 +23,8 @@ const RECOVERY: Bounds = Bounds { faults: 2, recovery: true, ..ONCE };
 const FORGETS: Bounds = Bounds { target_forgets: true, for_ever: false, ..ONCE_BACK };
 const OLD_ENSEMBLE: Bounds = Bounds { old_ensemble: true, switches: 2, changes: 2, ..ONCE_BACK };
 
-/// Configurations that run with all rules enabled. None subsumes another.
+/// The named exploration bounds that are checked with all safety rules enabled. None covers all the
+/// states of another.
 #[rustfmt::skip]
 const WORLDS: [(&str, Bounds); 12] = [
     ("to raft, 2 faults, abort", Bounds { aborts: 1, ..TWO_FAULTS }),

@@ -42,7 +42,8 @@ fn locked_out() -> Vec<Example> {
 }
 
 impl<'a> Operator<'a> {
-    /// Edits the installed files by hand, and stores records and a group offset.
+    /// Customizes the brokers' config files as an operator might, then produces records and commits
+    /// a group offset.
     fn new(machines: &'a Machines) -> Self {
         machines.expect_error("metadata store rejected");
         for number in ALL {

@@ -1,4 +1,4 @@
-//! A transactional producer of either protocol.
+//! A simulated transactional producer, using either the classic protocol or that of KIP-890.
 //!
 //! It recovers from errors in every way that real applications do: it retries, aborts, bumps its
 //! epoch or restarts.
