@@ -28,8 +28,8 @@ pub const SESSION_PARTITIONS: usize = 250_000;
 /// cluster's size does not bound them, because they may be unauthorized or nonexistent.
 pub const SESSION_FAILED_PARTITIONS: usize = 32;
 
-/// While other requests wait for memory, a request that holds some must arrive in full, or at no
-/// less than this many bytes per [`SLOW_REQUEST_TIME`].
+/// The minimum number of bytes that a partly received request must deliver per
+/// [`SLOW_REQUEST_TIME`]. Enforced only while other requests wait for the memory that it holds.
 pub const SLOW_REQUEST_BYTES: usize = 1 << 20;
 pub const SLOW_REQUEST_TIME: Duration = Duration::from_secs(3);
 
@@ -40,7 +40,8 @@ pub const READ_BYTES_MAX: usize = 256 << 10;
 /// How many rounds of reads and writes a connection runs before it yields its thread.
 pub const ROUNDS_BEFORE_YIELD: usize = 8;
 
-/// A larger frame gets its own buffer, so that cached records do not pin unrelated memory.
+/// A request above this size gets its own buffer, so that caching its records does not keep the
+/// shared read buffer alive.
 pub const SHARED_FRAME_BYTES: usize = 16 << 10;
 
 /// The limit on connections per listener that have not authenticated yet.

@@ -156,10 +156,10 @@ impl Network {
         Ok(())
     }
 
-    /// Handles dynamic values that [`Self::apply`] rejects at startup. Applies them without the
-    /// dynamic listeners, which may conflict with a since-edited configuration file. If that fails
-    /// too, returns the listeners that must not serve, because the static configuration alone may
-    /// be less secure. Blocks.
+    /// Applies a fallback when [`Self::apply`] rejects the dynamic configuration at startup. It
+    /// retries without the dynamic listeners, which may conflict with an edited configuration file.
+    /// If that fails too, it returns the listeners to keep closed, because the static configuration
+    /// alone may be less secure. Blocks.
     pub fn fall_back(&self, mut dynamic: Dynamic) -> BTreeSet<String> {
         for values in &mut dynamic {
             values.remove("listeners");
@@ -183,7 +183,8 @@ impl Network {
         affected.map(|it| it.name.clone()).collect()
     }
 
-    /// The warnings that the dynamic values add to those of the configuration file.
+    /// The configuration warnings that the dynamic settings cause, excluding those that the
+    /// configuration file already causes.
     fn new_warnings(&self, settings: &DynamicSettings) -> Vec<String> {
         let wanted = Listeners::of_broker(settings, &config::host_name());
         let mut warnings =

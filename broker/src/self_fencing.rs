@@ -14,7 +14,8 @@ use crate::clock::monotonic_ms;
 use crate::control::Membership;
 use crate::replica::Contacts;
 
-/// How long a follower may take from the response to one fetch to the next fetch.
+/// The time allowed between a Fetch response and the follower's next request, before the follower
+/// counts as no longer fetching.
 const SILENCE_SLACK_MS: i64 = 500;
 
 #[derive(Clone)]

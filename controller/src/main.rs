@@ -199,7 +199,7 @@ fn open_directory(settings: &Settings) -> Result<FormattedDirectory, Failure> {
     })
 }
 
-/// Returns when the directory is no longer the one that was opened.
+/// Waits until the controller's data directory has been removed or replaced on disk.
 async fn replaced(marker: Marker) -> DirectoryError {
     loop {
         tokio::time::sleep(Marker::CHECK_INTERVAL).await;

@@ -60,7 +60,7 @@ pub fn configuration(
 ) -> Result<RaftConfig, Failure> {
     let election_timeout_ms =
         positive(settings, setting!("controller.quorum.election.timeout.ms").long());
-    // Kafka's setting counts bytes. Convert it to entries, which are typically about 2 KiB.
+    // Kafka sets the snapshot interval in bytes. Convert it to raft entries of about 2 KiB each.
     let snapshot_bytes =
         positive(settings, setting!("metadata.log.max.record.bytes.between.snapshots"));
     let bootstrap_servers = settings.get(setting!("controller.quorum.bootstrap.servers"));

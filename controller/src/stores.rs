@@ -31,7 +31,8 @@ use startup::Security;
 use crate::{Failure, raft, zookeeper};
 
 const FILE: &str = "coordination.json";
-/// An empty file with this extension proves that a mode switch has copied the log of the same name.
+/// The extension of an empty marker file next to a raft log directory. It shows that a mode switch
+/// has copied that log's metadata, so the directory is safe to delete.
 const COPIED_EXTENSION: &str = "copied";
 
 #[derive(Serialize, Deserialize)]
@@ -156,7 +157,8 @@ impl ControllerStores {
         }
     }
 
-    /// Builds the configuration of a raft group that will serve in `generation`.
+    /// Builds the configuration of a raft metadata store. `generation` is its number in the
+    /// cluster's sequence of stores.
     pub fn raft_config(
         &self,
         group: Uuid,

@@ -105,9 +105,9 @@ fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<
 pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
     const ATTEMPTS: u64 = 5;
     for attempt in 1..=ATTEMPTS {
-        // Sleep before the first attempt too, so that brokers get newer metadata than the old
-        // ensemble has. A later recovery then prefers their metadata, which still has the
-        // credentials.
+        // Sleep before the first attempt too, so that the brokers' metadata becomes newer than the
+        // old ensemble's. A later metadata recovery then picks a broker's copy, which still has the
+        // SCRAM credentials.
         tokio::time::sleep(Duration::from_secs(2 * attempt)).await;
         match metadata_zookeeper::remove_credentials(config).await {
             Ok(0) => return,

@@ -126,7 +126,8 @@ impl LedStore {
         self.store.load().await.unwrap().1
     }
 
-    /// Copies the delta to `next`, commits the switch in both stores, and closes this one.
+    /// Simulates a mode switch: brings the store `next` up to date, commits the switch in both
+    /// stores, and closes this one.
     async fn switch_to(self, next: Self) -> Self {
         let image = self.load().await;
         let about_stores = |it: &Record| matches!(it, Record::Mode(_) | Record::Copied(_));
@@ -152,7 +153,8 @@ impl LedStore {
     }
 }
 
-/// Decides each step on the first store's image, and commits the records to all stores.
+/// Computes each step's metadata records from the first store's image, and commits them to all
+/// stores.
 async fn run_steps(script: &mut Script, steps: &[Step], stores: &[LedStore]) {
     let mut image = stores[0].load().await;
     for (number, step) in steps.iter().enumerate() {

@@ -72,8 +72,8 @@ impl Budget {
     }
 }
 
-/// Whether a fetch of this many partitions may long-poll. One with too many other array elements
-/// may not: they stay in memory while it waits, and only partitions are authorized.
+/// Whether this Fetch request may long-poll. It may not if it has far more array elements than
+/// `partitions` accounts for: they would stay in memory while it waits, and no ACL restricts them.
 pub(super) fn may_wait(context: &Context, partitions: usize) -> bool {
     let existing = || partitions.min(context.broker.image().partitions.len());
     context.request_elements <= WAITING_ELEMENTS
@@ -87,7 +87,8 @@ pub(super) fn limit_repetitions<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) 
     items.retain(|item| admit(key(item)));
 }
 
-/// Returns a predicate that accepts each key once, and the first few repetitions.
+/// Returns a predicate that accepts the first occurrence of each key, and at most
+/// [`REPETITIONS_MAX`] duplicates.
 pub(super) fn repetition_filter<K: Ord>() -> impl FnMut(K) -> bool {
     let (mut seen, mut repetitions) = (BTreeSet::new(), 0);
     move |key| {

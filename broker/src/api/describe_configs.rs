@@ -162,7 +162,7 @@ fn unknown(image: &ClusterImage, own: &BTreeMap<String, String>) -> Vec<Entry> {
     unknown.map(|(name, source)| secret(name, source.wire_id())).collect()
 }
 
-/// An entry that shows that a key is set, but hides its value.
+/// Builds a config entry that shows that a key is set, but hides its value.
 fn secret(name: &str, source: i8) -> Entry {
     let name = Str::from(name);
     let synonyms = vec![(name.clone(), None, source)];

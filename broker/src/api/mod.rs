@@ -100,7 +100,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Runs a handler until it first has to wait.
+    /// Polls a request handler once, so that it runs until it completes or has to wait.
     pub fn start(mut self, context: &mut task::Context<'_>) -> Self {
         let Self::Later(response) = &mut self else { return self };
         match response.as_mut().poll(context) {

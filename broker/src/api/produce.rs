@@ -76,7 +76,8 @@ pub(super) fn produce(
     }
     let broker = &*context.broker;
     let lease_expired = broker.may_have_been_replaced();
-    // A broker in controlled shutdown learns only after a delay that its leaderships have moved.
+    // Also doubt the leadership during a controlled shutdown: the controller moves it before this
+    // broker finds out.
     let leadership_uncertain = acks == 1 && (lease_expired || broker.membership.is_leaving());
     let image = broker.image();
     let now_ms = now_ms();
@@ -234,7 +235,7 @@ impl Pending {
     /// Waits until every partition has completed, the request times out or the lease is lost.
     /// Returns the error for the partitions that have not completed.
     async fn wait(&self) -> ReplicaError {
-        // A timer is registered only if the partitions have not completed yet.
+        // `timeout_at` below registers a timer only if a partition is still pending.
         let broker = &self.context.broker;
         let deadline = Instant::now() + self.timeout;
         let mut pause = EXPIRED_LEASE_TIMEOUT;

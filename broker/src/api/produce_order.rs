@@ -92,8 +92,8 @@ impl SequencedBatch<'_> {
         overtaking == Some(Overtaking::Retry)
     }
 
-    /// Calls `act` if the connection has rejected batches. Usually it has none, which saves the
-    /// metadata lookups.
+    /// Calls `act` only if an idempotent producer's batch was rejected on this connection. That is
+    /// rare, so most requests skip the metadata lookups.
     fn if_any_rejected<T>(self, act: impl FnOnce(&mut RejectedBatches, &Target) -> T) -> Option<T> {
         let mut rejected = self.context.caller.rejected_batches();
         if rejected.is_empty() {

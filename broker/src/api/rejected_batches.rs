@@ -67,8 +67,8 @@ struct Rejected {
     batch: BatchId,
     /// The topic id and leader epoch at the rejection, if this broker was the leader.
     leadership: Option<(Uuid, i32)>,
-    /// Of the producer's batches after the rejected one: the lowest base sequence received, and how
-    /// many times the client has resent that batch.
+    /// The earliest batch that the producer sent after the rejected one, as (base sequence, number
+    /// of retries).
     successor: Option<(i32, u32)>,
 }
 

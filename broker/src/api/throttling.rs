@@ -87,7 +87,7 @@ impl Meter {
         })
     }
 
-    /// Charges the time until the returned value is dropped.
+    /// Starts a stopwatch that charges the elapsed time to the client's request quota when dropped.
     pub(super) fn time(&self) -> Option<Stopwatch<'_>> {
         let quota = self.time_quota.as_ref()?;
         Some(Stopwatch { context: &self.context, quota, started: Instant::now() })

@@ -130,9 +130,9 @@ impl Journal {
             return Ok(());
         }
         let generation = newest.epoch.generation;
-        // After a metadata recovery, keep the old file. A recovery from older metadata may raise
-        // the generation by only one, like a mode switch. The lineage (the image's record of
-        // recoveries) tells them apart, but feature level 1 has none.
+        // Keep the old checkpoint file if the metadata was recovered since it was written. A
+        // recovery shows in `lineage` (the image's record of recoveries) or, since feature level 1
+        // lacks that, as a generation jump above one. A jump of one may also be a mode switch.
         let recovered =
             newest.image.lineage.as_ref().map_or(0, |it| it.latest_recovery(generation));
         if self.generation.is_some_and(|it| it < recovered || generation.saturating_sub(it) > 1) {

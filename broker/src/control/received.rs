@@ -47,7 +47,8 @@ pub enum StreamError {
 #[derive(Debug, Default)]
 pub struct Received {
     newest: Published,
-    /// The checkpoint that the log directories held at startup. Dropped with the first update.
+    /// The metadata image that was read from disk at startup. Dropped when the first update arrives
+    /// from a controller.
     stored: Option<Published>,
     /// A summary of the metadata that this broker has already seen. A stream's first update is
     /// checked against it, to detect a metadata store that lost data. `None` after that check.

@@ -52,7 +52,8 @@ pub enum SubmitError {
     Disconnected,
     #[error("cannot decode the controller's response: {0}")]
     InvalidResponse(String),
-    /// Nothing was committed, and a retry would fail in the same way.
+    /// The controller does not support the request. Nothing was committed, and a retry would fail
+    /// too.
     #[error("the active controller does not support this request; upgrade the controllers ({0})")]
     Unsupported(String),
     #[error("the active controller denied the request: {0}")]

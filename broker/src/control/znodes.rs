@@ -15,7 +15,8 @@ use super::lease::LeaseSource;
 use super::session::Registration;
 use crate::clock::monotonic_ms;
 
-/// How long the release of an obsolete lease waits for its replacements to be acquired.
+/// How long the broker waits for its new ephemeral znodes to be created before it deletes the old
+/// ones.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The ephemeral znodes that serve as this broker's leases. They outlive the connection to a
@@ -40,8 +41,8 @@ impl Znodes {
         Self { addresses, security, held: Mutex::default() }
     }
 
-    /// Acquires the `wanted` leases and releases all others. The controller must have accepted the
-    /// registration.
+    /// Creates this broker's ephemeral znodes in `wanted`, and deletes its others. Call it only
+    /// after the controller has accepted the registration.
     pub fn hold(
         &self,
         wanted: &[grpc::ZnodeLease],

@@ -59,7 +59,8 @@ impl<S: Shard> Clone for Loader<S> {
 }
 
 impl<S: Shard> Loader<S> {
-    /// Returns the shard once everything is replayed, ready for [`Shard::loaded`].
+    /// Replays the partition's log and returns the coordinator state. The caller must then call
+    /// [`Shard::loaded`].
     pub(super) async fn load(&self, partition: &Arc<Partition>, leader_epoch: i32) -> S {
         let mut backoff = RETRY_BACKOFF;
         loop {
@@ -188,8 +189,8 @@ impl<S: Shard> Loader<S> {
     }
 }
 
-/// Why a replay failed. Data that has a valid checksum but cannot be decoded was written that way,
-/// and is the same on every replica.
+/// Why replaying a coordinator's log failed. A decoding error despite a valid checksum is not disk
+/// corruption: every replica has the same data.
 #[derive(Debug, thiserror::Error)]
 enum FeedError {
     #[error(transparent)]

@@ -110,8 +110,8 @@ impl<S: Shard> Runtime<S> {
             }
             Err(mpsc::error::TrySendError::Closed(())) => return moved,
         }
-        // The shard is unloaded when its last sender is dropped, which a waiting request must not
-        // delay.
+        // Drop the sender before waiting, because the coordinator shard cannot unload while one
+        // exists.
         drop(sender);
         replied.await.unwrap_or(moved)
     }

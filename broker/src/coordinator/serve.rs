@@ -133,7 +133,8 @@ impl<S: Shard> Serving<S> {
         }
     }
 
-    /// Runs one step of the shard, and carries out its effects.
+    /// Calls `step` on the coordinator's state machine, and performs the writes, replies and calls
+    /// that it requests.
     fn step(&mut self, step: impl FnOnce(&mut S, &Moment<'_>) -> EffectsOf<S>) {
         let image = self.images.load();
         let moment = Moment {

@@ -230,7 +230,8 @@ impl<const STRICT: bool> Fixture<STRICT> {
         self.runtime.call(0, request).await
     }
 
-    /// Starts to load a log with the numbers 42 and 1, of which the first is corrupt.
+    /// Creates a broker whose test coordinator is loading a log of two records (42 and 1). The
+    /// first record is corrupt.
     async fn with_corrupt_log() -> Self {
         let mut broker = Self::new();
         broker.lead(1);
@@ -244,7 +245,8 @@ impl<const STRICT: bool> Fixture<STRICT> {
         broker
     }
 
-    /// Starts to load a log with the number 42, which the other member of the ISR lacks.
+    /// Creates a broker whose test coordinator is loading a log of one record (42), which the
+    /// follower has not replicated.
     async fn with_unreplicated_log() -> Self {
         let mut broker = Self::new();
         broker.lead_with(1, &[ME, ME + 1]);

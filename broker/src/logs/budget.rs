@@ -13,8 +13,8 @@ const REPAIR_MARGIN_SHARE: u64 = 10;
 pub(super) enum Purpose {
     /// Re-replicating a lost log. A tenth of the disk and the reserved space must stay free.
     Repair { reserved_bytes: u64 },
-    /// A replica move that an operator requested. As much must stay free as a full directory needs
-    /// to accept writes again.
+    /// A replica move that an operator requested. It must leave as much free space as a full log
+    /// directory needs to become writable again.
     Move,
     /// Copying records to or from a stray (a log that is kept but not served). It needs no margin,
     /// because the original is removed afterwards.

@@ -36,9 +36,9 @@ impl CheckpointOffsets {
     pub(super) const LOST: Self =
         Self { high_watermark: 0, recovery_point: -1, log_start_offset: 0, cleaned_offset: None };
 
-    /// The checkpoint entry for a lost log that may be re-replicated only if it fits on disk.
-    /// Unlike [`Self::LOST`], it enforces the space check even after the broker has forgotten that
-    /// a log directory is missing.
+    /// A placeholder checkpoint entry for a lost log that is waiting for disk space. Unlike
+    /// [`Self::LOST`], it makes later starts check the space before they re-replicate the log, even
+    /// if no log directory is known to be missing by then.
     pub(super) const UNCOPIED: Self = Self { recovery_point: -2, ..Self::LOST };
 
     /// The offsets to assume for a log without checkpoint entries. The recovery point is the start
@@ -70,17 +70,17 @@ const FILES: [File; 4] = [
     (checkpoint::CLEANER_OFFSETS, |checkpointed| checkpointed.cleaned_offset),
 ];
 
-/// One of `log.dirs`.
+/// One log directory from `log.dirs`, with the contents of its checkpoint files.
 pub struct LogDirectory {
     pub path: PathBuf,
     pub id: Uuid,
-    /// The broker epoch of the clean shutdown marker, or -1 if Apache Kafka wrote none into it.
-    /// With a marker, no log needs recovery.
+    /// The broker epoch in the clean shutdown file, or -1 if Apache Kafka wrote the file without
+    /// one. If the file exists (`Some`), no log needs recovery.
     pub clean_epoch: Option<i64>,
     /// Whether no broker has used this directory yet. If so, it may be the replacement for a failed
     /// disk, and there is no record of which replicas that disk held.
     pub(super) is_new: bool,
-    /// The ids of all log directories that the broker had when it last ran with this one.
+    /// The ids of all the broker's log directories during the last run that used this directory.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
     high_watermarks: Mutex<HighWatermarks>,
     contents: Mutex<Contents>,
@@ -90,11 +90,12 @@ struct Contents {
     checkpointed: BTreeMap<Name, CheckpointOffsets>,
     /// Which of [`FILES`] have to be rewritten.
     stale: [bool; FILES.len()],
-    /// Whether a power loss could bring back entries that were removed.
+    /// Whether checkpoint entries were removed without an fsync, so that a power loss could bring
+    /// them back.
     has_unsynced_removals: bool,
-    /// Whether writing the checkpoint files is postponed until [`LogDirectory::release`]. If a new
-    /// directory got them earlier, the next start would take lost replicas for ones that never
-    /// existed.
+    /// Whether writing the checkpoint files is postponed until [`LogDirectory::release`]. Earlier
+    /// files in a new directory would omit lost replicas, which the next start would then treat as
+    /// new.
     defers_writes: bool,
     /// The ids of the broker's log directories, as stored in this directory's `janus-log-dirs`
     /// file.

@@ -158,8 +158,8 @@ impl Disposer {
             Some(id) if self.proofs().is_deleted(image, id) => {
                 return delete(partition_log::Reason::TopicDeleted);
             }
-            // Delete an empty log. The exception is a log whose topic the metadata may have lost
-            // (`unassigned`), which is kept as evidence that the partition existed.
+            // Delete an empty log, unless its topic may have been lost from the metadata
+            // (`unassigned`). Such a log is kept as evidence that the partition existed.
             None if stray::is_blank(&path) => return delete(partition_log::Reason::Empty),
             _ => {}
         }

@@ -88,7 +88,7 @@ impl DiskHealth {
         self.status.subscribe()
     }
 
-    /// Applies `change`, which returns whether it has changed anything.
+    /// Applies `change` to the disk status. `change` must return whether it modified the status.
     fn update(&self, change: impl FnOnce(&mut DiskStatus) -> bool) -> bool {
         self.status.send_if_modified(|status| {
             let has_changed = change(status);
@@ -150,8 +150,8 @@ impl DiskHealth {
         self.status.borrow().states[directory] == State::Failed
     }
 
-    /// The directories that have run out of space, and await [`Self::declare_full`] or
-    /// [`Self::take_reserve`].
+    /// The log directories in which a write has just run out of space. The caller must either free
+    /// space and call [`Self::take_reserve`], or call [`Self::declare_full`].
     pub fn exhausted(&self) -> Vec<usize> {
         let status = self.status.borrow();
         let is_exhausted = |at: &usize| matches!(status.states[*at], State::Exhausted { .. });
@@ -167,8 +167,8 @@ impl DiskHealth {
         self.disk_space(directory).unwrap_or(DiskSpace { total_bytes: 0, free_bytes: 0 })
     }
 
-    /// The space in a directory for re-replicating lost logs. `promised_bytes` is what those in
-    /// progress still need.
+    /// The disk space in a log directory that is available for re-replicating lost logs.
+    /// `promised_bytes` is the space that running re-replications still need.
     pub(super) fn repair_budget(&self, directory: usize, promised_bytes: u64) -> Budget {
         let purpose = Purpose::Repair { reserved_bytes: self.reserved_bytes };
         self.budget(directory, purpose, promised_bytes)

@@ -18,7 +18,8 @@ pub(super) enum Location {
     /// The log is in the log directory with this index. `has_topic_id` is true if its
     /// `partition.metadata` file has the expected topic id.
     Log { directory: usize, has_topic_id: bool },
-    /// In a stray (a log that was set aside). `replaces_blank`: an empty log had taken its place.
+    /// The records are in a stray (a log that is kept but not served). `replaces_blank` is true if
+    /// the replica also has an empty log, which the stray will replace.
     Stray { entry: Box<StrayEntry>, replaces_blank: bool },
     /// The replica never had records, as far as this broker can tell.
     New,

@@ -153,8 +153,8 @@ impl LogManager {
         self.health().set_recovered();
     }
 
-    /// Stops using a failed directory, whose logs must be closed. `keys` are the replicas that it
-    /// may have.
+    /// Stops using a failed log directory. Close its logs first. `keys` are the replicas whose logs
+    /// may be in that directory.
     pub fn retire(&self, directory: usize, keys: &[ReplicaKey]) {
         keys.iter().for_each(|key| self.copies.remove(*key));
         self.strays.forget_in(&self.directories[directory].path);
@@ -206,7 +206,8 @@ impl LogManager {
         promised.map(|(at, bytes)| self.health().repair_budget(at, bytes)).collect()
     }
 
-    /// The space for new replicas in the fullest directory that may get one.
+    /// The disk space available for new replicas: the minimum over the log directories that may
+    /// receive one.
     pub fn spare_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Option<u64> {
         let budgets = self.repair_budgets(size_of);
         let candidates = self.directories.placement().candidates();

@@ -145,9 +145,9 @@ pub(super) fn finish_interrupted(directories: &Directories) {
             mutants::reach(RecoveryPath::InterruptedMove);
             let holders = directories.iter().filter(|it| it.path.join(&copy.name).is_dir());
             let holders: BTreeSet<Uuid> = holders.map(|it| it.id).collect();
-            // Discard the interrupted move's copy if the partition has a log. The exception is a
-            // complete copy in a directory that the last run did not use: a log elsewhere may have
-            // been recreated in that run, and be incomplete.
+            // Discard the interrupted move's copy if the partition has a log. But keep a complete
+            // copy in a directory that was unused during the broker's last run: that run may have
+            // created a new, incomplete log elsewhere.
             let is_superseded = holders.contains(&directory.id)
                 || !(holders.is_empty() || copy.is_complete && directories.was_left_out(directory));
             match (is_superseded, copy.is_complete) {

@@ -225,7 +225,8 @@ impl Opener<'_> {
         let directories = self.directories;
         let was_deferred = || {
             let entry = Some(CheckpointOffsets::UNCOPIED);
-            // Skip the space check if a directory is new: it presumably replaces the failed disk.
+            // Skip the disk space check if a log directory is new: it presumably replaces a failed
+            // disk.
             !directories.iter().any(|it| it.is_new)
                 && directories.iter().any(|it| it.checkpointed(name) == entry)
         };
@@ -274,8 +275,8 @@ impl Opener<'_> {
         }
     }
 
-    /// Removes old checkpoint entries that have the name of a new log, because they must not apply
-    /// to it. Also writes the entries of strays that are being restored. Returns the errors by
+    /// Removes the stale checkpoint entries of partitions that get a new log. Also writes the
+    /// entries of unserved logs (strays) that are being restored. Returns the errors by log
     /// directory.
     fn reset_checkpoints(&self, openings: &[Opening<'_>]) -> BTreeMap<usize, StorageError> {
         let new = openings.iter().filter(|it| it.is_new()).map(|it| it.name.clone());
@@ -408,8 +409,8 @@ impl Opener<'_> {
             },
         });
         match opened {
-            // Report these errors as disk problems, not log corruption. Failing to create a new log
-            // is one too, unless a regular file occupies the partition directory's name.
+            // Treat a lack of space or resources as a disk problem, not as log corruption. Do the
+            // same if a new log cannot be created, unless a regular file is in its way.
             Err(LogError::Storage(error))
                 if opening.is_new() && !path.is_file()
                     || error.is_out_of_space()

@@ -85,8 +85,8 @@ impl Replacements {
         self.strays.check_space(log.directory(), suffix.stray.size_bytes)
     }
 
-    /// Prepares a closed log for restoring the set-aside log `entry`. A suffix is spliced in now. A
-    /// whole log replaces this one when the replica is reopened.
+    /// Prepares to restore the unserved log `entry` in place of `closed`. If `entry` is only a log
+    /// tail, it is written back now. A whole log is swapped in when the replica is reopened.
     pub fn prepare(&self, mut closed: ClosedLog, entry: &StrayEntry) {
         if entry.is_suffix()
             && let Err(error) = self.splice(&mut closed, entry)

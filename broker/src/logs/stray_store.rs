@@ -85,8 +85,8 @@ impl StrayEntry {
         }
     }
 
-    /// Reads the stray at `path`. Its stored description is ignored if it has another name, which
-    /// means that the directory was renamed by hand or by another version.
+    /// Reads the unserved log (stray) at `path`. Ignores its description file if that names another
+    /// directory, which means that it was renamed by hand or by another version.
     fn read(path: PathBuf, name: &str) -> Option<Self> {
         let PartitionDirectory::Partition { topic, partition } =
             PartitionDirectory::parse(name.strip_suffix("-stray")?.rsplit_once('.')?.0)?
@@ -192,7 +192,8 @@ impl StrayStore {
         self.entries.get_or_init(scan).lock().expect("no panic under this lock")
     }
 
-    /// Lists the strays, except those that were removed by hand.
+    /// Lists the strays (logs that are kept but not served), except those that were removed by
+    /// hand.
     pub fn list(&self) -> Vec<Stray> {
         let all = self.filter_map(|entry| Some(entry.clone()));
         all.into_iter().filter(|it| it.path.exists()).map(|it| self.complete(it)).collect()

@@ -20,7 +20,7 @@ const FETCH_FOLLOWER: &str = "FetchFollower";
 pub struct Requests {
     /// The metrics of each API, indexed like [`SERVED`]. The Fetch row counts only consumers.
     rows: Vec<Row>,
-    /// Fetches of other brokers.
+    /// The metrics of Fetch requests from followers.
     follower_fetches: Row,
     /// The error counts, indexed like [`COUNTED_ERRORS`], then by error code + 1.
     errors: [Vec<Counter>; COUNTED_ERRORS.len()],
@@ -37,7 +37,8 @@ struct Row {
 /// The API and arrival time of a request in progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival {
-    /// An index into `Requests::rows`. One past the end means `follower_fetches`.
+    /// The index of this request's metrics in `Requests::rows`, or `rows.len()` for a follower's
+    /// Fetch, which is counted in `follower_fetches`.
     row: usize,
     at: Instant,
 }
@@ -90,7 +91,7 @@ impl Requests {
         self.rows.get(row).unwrap_or(&self.follower_fetches)
     }
 
-    /// The rows with at least one request, with Kafka's name for each.
+    /// The metrics of each API that has received a request, with Kafka's name for that API.
     fn used(&self) -> impl Iterator<Item = (&'static str, &Row)> {
         let served = SERVED.iter().zip(&self.rows).map(|(served, row)| match served.key {
             ApiKey::Fetch => (FETCH_CONSUMER, row),

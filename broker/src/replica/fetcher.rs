@@ -153,7 +153,7 @@ impl Following {
             && data.error_code == ErrorCode::None.code()
             && offset < data.high_watermark
         {
-            // The batch did not fit into the response.
+            // Nothing to compare yet: the leader's batch did not fit into the response.
             return Ok(PartitionOutcome::Nothing);
         }
         let truncated = self.partition.truncate_fork(self.leader_epoch, &fetched)?;
@@ -436,9 +436,9 @@ impl Fetcher {
             });
         }
         let is_held_back = self.throttled_until.is_some() || !self.flushes.is_empty();
-        // Do not send an empty Fetch request in two cases. Without a session, while partitions wait
-        // for the throttle or an fsync, the leader would respond at once. With a request already in
-        // flight and no partitions to forget, it would add nothing.
+        // Skip an empty Fetch request if there is no session and partitions await the throttle or
+        // an fsync, because the leader would respond at once. Also skip it if a request is in
+        // flight and no partition has to leave the session.
         let is_useless = self.session_epoch == 0 && is_held_back
             || !self.in_flight.is_empty() && self.forgotten.is_empty();
         if topics.is_empty() && is_useless {
@@ -594,7 +594,7 @@ fn process_partition_data(
             partition.restart_at(leader_epoch, start).map(|()| PartitionOutcome::Advanced)
         }
         code => {
-            // Usually one of the two brokers has not applied a leader change yet.
+            // Log only at debug level: usually one broker has not applied a leader change yet.
             tracing::debug!("{}: fetch failed with {}", partition.id, code.name());
             return PartitionOutcome::Delayed { backoff: Duration::ZERO };
         }

@@ -28,8 +28,9 @@ pub fn inventory(replicas: &Replicas, image: &ClusterImage) -> io::Result<Invent
     Ok(logs)
 }
 
-/// For partitions that await an election after a metadata recovery: if the metadata from before it
-/// (`superseded`) retained more data than `image`, adds the longer retention to `logs`.
+/// Adds a partition's earlier retention to `logs` if a metadata recovery has shortened it.
+/// `superseded` is the metadata from before the recovery. Covers only partitions that still await
+/// their leader election.
 pub fn compare_retention(
     replicas: &Replicas,
     image: &ClusterImage,

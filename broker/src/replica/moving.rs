@@ -174,7 +174,8 @@ impl DirectoryMoves {
         Err(MoveError::TooSlow)
     }
 
-    /// Runs one pass at the configured rate. Returns the bytes of records that it copied.
+    /// Runs one throttled round of copying a log to another log directory. Returns the bytes of
+    /// records copied.
     fn copy(
         &self,
         job: &Move,

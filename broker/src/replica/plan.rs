@@ -267,7 +267,8 @@ mod tests {
         let cases: [(Row, &str, u128); 3] = [
             (("a", 8, &[1]), "Remove[7], Open[8], ", 8),
             (("b", 7, &[1]), "Remove[7], Open[7], ", 7),
-            // A new metadata stream may remove a topic and add it again.
+            // The topic is removed and added again unchanged, as a new metadata stream may do. Its
+            // replica must stay open.
             (("a", 7, &[1]), "", 7),
         ];
         for (topic, changes, id) in cases {

@@ -19,8 +19,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The metadata used to decide whether a partly re-replicated log may be deleted to free space.
 pub(super) struct ClusterView {
     pub(super) image: Arc<ClusterImage>,
-    /// Whether the replicas that `image` shows as read-only are sure to stay read-only at the
-    /// controller until this broker reports otherwise.
+    /// Whether this broker has caught up with the controller, so that the read-only replica states
+    /// in `image` are current. They then change only when this broker reports a change.
     pub(super) is_confirmed: bool,
 }
 

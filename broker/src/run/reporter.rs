@@ -104,8 +104,8 @@ async fn read(
     checkpoint: &MetadataCheckpoint,
 ) -> Result<(LogReport, Option<Published>), Status> {
     let (broker_epoch, image) = (broker.membership.epoch(), broker.image());
-    // Flush first: writing the recovered metadata to disk sets the previous checkpoint aside as the
-    // "superseded" one, which is read below.
+    // Flush the metadata checkpoint first. After a metadata recovery, that renames the pre-recovery
+    // checkpoint to the file that is read below.
     checkpoint.flush(&broker.membership.images).await;
     let replicas = broker.replicas.clone();
     let read = blocking::run(move || {
@@ -122,8 +122,8 @@ async fn read(
     read.await.map_err(internal)?
 }
 
-/// Reports as offline the empty logs of deleted topics that a recovery from older metadata has
-/// brought back. If they counted as complete logs, the topic would reuse its offsets.
+/// A recovery from older metadata can bring back deleted topics. This marks their empty logs as
+/// offline in `report`, because electing one would reuse the topic's offsets.
 fn mark_deleted_logs(image: &ClusterImage, superseded: &ClusterImage, report: &mut LogReport) {
     let deleted = deletion_proof::deleted_topics(superseded);
     for (id, partition) in image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id)) {

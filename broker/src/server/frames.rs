@@ -7,7 +7,7 @@ use crate::limits::{READ_BYTES_MAX, READ_BYTES_MIN, SHARED_FRAME_BYTES};
 /// After a frame of this size, the next one is also read straight into its own buffer. For smaller
 /// frames, a system call each would cost more than copying them out of a shared buffer.
 const DIRECT_FRAME_BYTES: usize = 64 << 10;
-/// The read of a large frame also takes the length and the API key of the next one.
+/// How far to read past the end of a large request, to get the next one's length and API key.
 const LOOKAHEAD_BYTES: usize = 6;
 
 /// Buffers the received bytes of a connection until they form a complete frame.

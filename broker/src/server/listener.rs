@@ -124,7 +124,7 @@ impl Accepted {
         };
         match stream {
             Ok(stream) => Connection::new(stream, broker, caller, session, handshake).run().await,
-            // A port probe, or a client that gave up.
+            // The peer disconnected during the handshake, as port probes and timed-out clients do.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => session.report(format_args!("TLS: {error}")),
         }

@@ -43,8 +43,8 @@ pub(super) struct ConnectionQuota {
 #[derive(Default)]
 struct State {
     counts: BTreeMap<Subject, usize>,
-    /// For each connection rate limit, the time at which the connections accepted so far would be
-    /// within the rate. Each new connection advances it by 1 / rate.
+    /// The state of each connection rate limiter: the time by which the connections accepted so far
+    /// are paid off. Each new connection advances it by 1 / rate.
     schedules: BTreeMap<Subject, Instant>,
     prune_above: usize,
 }
@@ -129,7 +129,8 @@ impl ConnectionQuota {
         {
             return Ok(None);
         }
-        // Client and inter-broker listeners each leave an eighth of the descriptors to the other.
+        // Cap client connections and inter-broker connections at 7/8 of the file descriptors each,
+        // so that neither kind can starve the other.
         if state.is_full(broker, Some(self.descriptors))
             || state.is_full(side, Some(self.descriptors - self.descriptors / 8))
         {

@@ -1,4 +1,4 @@
-//! Writes the start of a connection's queue of responses with one system call.
+//! Writes a connection's oldest queued response bytes to its socket, with one system call.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

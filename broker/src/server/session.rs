@@ -75,7 +75,7 @@ struct Failure {
     reason: Option<String>,
 }
 
-/// What to do with a frame that is not for the request handlers.
+/// What to do after the SASL session has intercepted a request.
 pub(super) enum Action {
     Respond(Chunks),
     /// Wait for `connection.failed.authentication.delay.ms`, send this response if any, and close.

@@ -20,9 +20,9 @@ use metadata::BrokerId;
 pub struct MarkerFence(Mutex<BTreeMap<BrokerId, (SocketAddr, i64)>>);
 
 impl MarkerFence {
-    /// Records a request, and returns whether it is safe to append. `led_since_ms` is the latest
-    /// time at which this broker became leader of a partition that gets a pre-KIP-890 marker, or
-    /// `None` if the request has no such marker.
+    /// Records a WriteTxnMarkers request. Returns false if it may be a delayed duplicate.
+    /// `led_since_ms` is the latest time at which this broker became leader of a partition that
+    /// gets a pre-KIP-890 marker, or `None` if the request has no such marker.
     pub fn admit(
         &self,
         sender: BrokerId,

@@ -22,8 +22,8 @@ pub const BATCH_COMMANDS_MAX: usize = 1000;
 /// sooner after a broker failure.
 const PART_BYTES: usize = 128 << 10;
 
-/// The commands of one caller. They are decided in order and independently, and may span several
-/// batches.
+/// The commands of one caller. They are processed in order, succeed or fail independently, and may
+/// span several batches.
 #[derive(Debug)]
 pub struct Request {
     commands: Vec<Command>,
@@ -83,7 +83,8 @@ impl Request {
         Self { sender, ..self }
     }
 
-    /// Logs the committed changes under this name, even if the caller has disconnected by then.
+    /// Sets the caller's name for the audit log. The request's changes are logged once committed,
+    /// even if the caller has disconnected.
     pub fn audited(self, requester: String) -> Self {
         Self { requester: Some(requester), ..self }
     }
@@ -97,7 +98,7 @@ impl Request {
         self.reply.as_ref().is_some_and(oneshot::Sender::is_closed)
     }
 
-    /// Marks the outcomes decided so far as committed.
+    /// Marks this request's command results so far as committed to the metadata store.
     pub fn settle(&mut self) {
         self.settled = self.outcomes.len();
     }
@@ -145,11 +146,11 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Decides commands from the front of the queue until the batch is full or has `commands_max`
-    /// commands.
+    /// Turns commands from the front of the queue into metadata records, until the batch is full or
+    /// has `commands_max` commands.
     ///
-    /// Commands see each other's effects. `decide` returns the records that must precede a command
-    /// and are not part of its outcome, and then the outcome.
+    /// Commands see each other's effects. For each command, `decide` returns any records to commit
+    /// before it, and the command's own outcome.
     pub fn assemble(
         image: &ClusterImage,
         queue: &mut VecDeque<Request>,
@@ -202,8 +203,8 @@ impl Batch {
     }
 }
 
-/// Decides a command, ensuring that no record that needs a higher feature level than the finalized
-/// one reaches the store.
+/// Computes a command's metadata records, and ensures that none needs a higher feature level than
+/// the finalized one.
 fn within_level(
     image: &ClusterImage,
     command: &Command,
@@ -259,8 +260,9 @@ fn apply(image: &mut ClusterImage, record: &Record) -> bool {
     is_change
 }
 
-/// Requeues the commands of a batch that the store rejected, to be decided one at a time. If the
-/// batch had a single command, that command fails instead. Returns the number of requeued commands.
+/// Requeues the commands of a batch that the metadata store rejected, to be retried one at a time.
+/// If the batch had a single command, that command fails instead. Returns the number of requeued
+/// commands.
 pub fn requeue(queue: &mut VecDeque<Request>, finished: Vec<Request>, reason: &str) -> usize {
     finished.into_iter().rev().for_each(|request| queue.push_front(request));
     let count: usize = queue.iter().map(Request::unsettled).sum();

@@ -1,4 +1,5 @@
-//! The broker ports at which a refused connection indicates that the process has exited.
+//! Tracks the broker ports at which a refused connection means that the broker's process has
+//! exited.
 //!
 //! A firewall also refuses connections. So a refusal counts only at a port that this controller has
 //! connected to before. Standbys connect in advance, to be ready when they take over.

@@ -7,7 +7,8 @@ use metadata::control::{AlterConfigs, ConfigOperation, Election};
 use metadata::recovery::Step;
 use metadata::{Command, Outcome, Record};
 
-/// A request with more harmless changes of one kind than this gets a single summary line for them.
+/// The maximum number of audit log lines for non-destructive changes of one kind in one request.
+/// More changes get a single summary line.
 const LINES_MAX: usize = 10;
 /// How many individual changes are named in an audit log line that summarizes many.
 const NAMED: usize = 3;

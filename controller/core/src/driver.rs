@@ -63,8 +63,8 @@ pub struct Options {
     /// How often to retry elections for leaderless partitions
     /// (`unclean.leader.election.interval.ms`).
     pub leaderless_interval: Duration,
-    /// The broker listener to probe. If none has this name, all are probed
-    /// (`inter.broker.listener.name`).
+    /// The name of the broker listener whose port is probed to detect a dead broker
+    /// (`inter.broker.listener.name`). If a broker has no such listener, all its ports are probed.
     pub inter_broker_listener: String,
     /// Overrides for the brokers' advertised addresses (`janus.peer.address.map`).
     pub addresses: BTreeMap<BrokerId, String>,
@@ -95,9 +95,10 @@ pub struct Driver {
     pub bootstrap: Bootstrap,
     pub store: Arc<dyn MetadataStore>,
     pub requests: mpsc::Receiver<Request>,
-    /// Requests from heartbeat handlers, which are decided before all others.
+    /// Requests triggered by broker heartbeats, which are processed before all others.
     pub urgent: mpsc::Receiver<Request>,
-    /// The brokers that count as alive, based on heartbeats and any store leases.
+    /// The brokers that count as alive, based on heartbeats and, in ZooKeeper mode, ephemeral
+    /// znodes.
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub heartbeats: Arc<Heartbeats>,
     pub healing: Arc<Healing>,
@@ -175,9 +176,9 @@ impl Driver {
         }
     }
 
-    /// Acts as the active controller in `epoch`. While the store fails the identity check, this
-    /// controller keeps the leadership without serving, so that a controller that is unaware of the
-    /// conflict cannot take over.
+    /// Acts as the active controller in `epoch`. If the store conflicts with metadata seen earlier,
+    /// this controller stays the leader but serves nothing, so that a controller that is unaware of
+    /// the conflict cannot take over.
     async fn lead_when_admitted(
         &mut self,
         epoch: ControllerEpoch,
@@ -314,8 +315,8 @@ impl Driver {
     }
 }
 
-/// The error for a store that should be in use after a mode switch or a recovery, but lacks the
-/// metadata of the new generation.
+/// The error for a metadata store that lacks the metadata that a mode switch or a recovery should
+/// have written to it.
 fn lacks_generation(epoch: ControllerEpoch) -> Conflict {
     ConflictKind::Empty.because(format!("it has no metadata of generation {}", epoch.generation))
 }

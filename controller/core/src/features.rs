@@ -28,7 +28,8 @@ pub(crate) fn from_wire(build: Option<grpc::Build>) -> Build {
     Build::reported(&id, max_level)
 }
 
-/// Chooses the feature levels of a new cluster. The default is a controller without peers.
+/// Chooses the feature levels of a new cluster. `Bootstrap::default()` consults no other
+/// controller.
 #[derive(Default)]
 pub struct Bootstrap {
     pub(crate) peers: Option<Peers>,
@@ -55,7 +56,7 @@ impl Bootstrap {
     }
 }
 
-/// The builds that servers have reported to this controller.
+/// The release and supported feature levels that each server has reported to this controller.
 pub(crate) struct Builds {
     pub(crate) own: Build,
     /// The highest `janus.version` at which this controller would start a new cluster.
@@ -122,7 +123,8 @@ impl Builds {
         reports
     }
 
-    /// The build that a controller runs now, if it responds.
+    /// Asks a controller for its release and supported feature levels. `None` if it does not
+    /// respond.
     pub(crate) async fn of_controller(&self, id: ControllerId, endpoint: &str) -> Option<Build> {
         if id == self.peers.me {
             return Some(self.own.clone());
@@ -130,7 +132,8 @@ impl Builds {
         self.peers.probe(id, endpoint).await.map(|reply| from_wire(reply.build))
     }
 
-    /// The finalized levels, and the build with which each server last registered.
+    /// Returns the finalized feature levels, and the software version that each server last
+    /// registered with.
     pub(crate) fn describe(&self, image: &ClusterImage) -> grpc::ClusterFeatures {
         let members = self.peers.members().into_keys().map(Server::Controller);
         let servers: BTreeSet<Server> = Server::registered(image).chain(members).collect();

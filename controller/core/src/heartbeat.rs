@@ -1,5 +1,5 @@
-//! Shared access to the heartbeat sessions, and the live set derived from them and from the store's
-//! broker leases.
+//! Tracks which brokers are alive, from their heartbeat sessions and, in ZooKeeper mode, their
+//! ephemeral znodes.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -45,12 +45,13 @@ impl Heartbeats {
         }
     }
 
-    /// The brokers that have an unexpired session and, where required, a store lease.
+    /// The brokers that have an unexpired heartbeat session and, in ZooKeeper mode, an ephemeral
+    /// znode.
     pub fn live(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
         self.live.subscribe()
     }
 
-    /// Updates the live set whenever the store's lease holders change. Never returns.
+    /// Updates the set of live brokers whenever their ephemeral znodes change. Never returns.
     pub async fn follow(&self) -> ! {
         let mut lease_holders = self.lease_holders.clone();
         while lease_holders.changed().await.is_ok() {

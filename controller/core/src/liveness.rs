@@ -61,8 +61,8 @@ pub struct Sessions {
     sessions: BTreeMap<BrokerId, Session>,
     /// Counts the renewals of expired broker sessions, to give each renewal a unique number.
     revivals: u64,
-    /// Whether the cluster has switched mode. Brokers may then still follow the previous mode's
-    /// controller, which had other requirements for liveness.
+    /// Whether the cluster has switched between ZooKeeper and raft. If so, a broker may still rely
+    /// on a lease from the previous mode's controller.
     has_switched: bool,
 }
 
@@ -73,8 +73,8 @@ struct Session {
     expires_at_ms: u64,
     /// Whether this controller has received a heartbeat in this session.
     has_heartbeat: bool,
-    /// Whether the expiry was postponed by a heartbeat interval, which is allowed once per
-    /// heartbeat.
+    /// Whether the session was extended by one heartbeat interval since the broker's last
+    /// heartbeat. It gets only one such extension.
     extended: bool,
     alive: bool,
     /// The number of the latest renewal of this session after an expiry. While it is set, heartbeat
@@ -253,7 +253,7 @@ impl Sessions {
         live: &BTreeSet<BrokerId>,
     ) -> HeartbeatAction {
         let Some(broker) = image.brokers.get(&beat.id) else { return HeartbeatAction::Nothing };
-        // The broker must also hold any required store lease, or it would be fenced again at once.
+        // In ZooKeeper mode the broker also needs its znode, or it would be fenced again at once.
         let is_ready = || self.is_caught_up(beat.id) && live.contains(&beat.id);
         match beat {
             Beat { want_shutdown: true, .. } if broker.fenced => HeartbeatAction::Leave,

@@ -38,7 +38,7 @@ const QUEUE_REQUESTS: usize = 512;
 /// retries.
 const QUEUE_HEARTBEATS: usize = 512;
 
-/// The process settings that both modes share.
+/// The settings of a controller process that apply in both ZooKeeper and raft mode.
 pub struct Node {
     pub options: Options,
     /// The interval of broker heartbeats (`broker.heartbeat.interval.ms`).

@@ -14,7 +14,8 @@ use grpc::RejectedBroker;
 use metadata::control::RegisterBroker;
 use metadata::{BrokerId, ControlError, Uuid};
 
-/// A process that has not tried to register for this long has exited.
+/// A rejected broker process is presumed to have exited after this long without a new attempt to
+/// register.
 const EXPIRY: Duration = Duration::from_secs(5);
 const PROCESSES_MAX: usize = 64;
 
@@ -106,8 +107,8 @@ impl RejectedBrokers {
             .collect()
     }
 
-    /// Marks a rejection as confirmed once it has outlasted a session timeout. Returns true only
-    /// the first time.
+    /// Marks a process as a duplicate of another broker once its registration has been rejected for
+    /// longer than a session timeout. Returns true only the first time.
     fn confirm(&self, rejection: &mut Rejection) -> bool {
         rejection.last - rejection.first > self.session_timeout
             && !std::mem::replace(&mut rejection.is_confirmed, true)

@@ -175,8 +175,8 @@ impl LimitedConnection {
 }
 
 impl Connected for LimitedConnection {
-    /// A handle in every request, with which the authentication layer marks the connection as
-    /// authenticated.
+    /// A handle attached to every gRPC request. The authentication layer uses it to mark the
+    /// connection as authenticated.
     type ConnectInfo = Admission;
 
     fn connect_info(&self) -> Admission {

@@ -41,7 +41,7 @@ const BALANCE_LIMIT: usize = 1000;
 
 /// An event in the active controller's loop.
 enum Event {
-    /// Requests have been received.
+    /// New requests have arrived in the controller's queue.
     Submitted,
     /// A heartbeat has submitted a request that takes priority over all others.
     Urgent(Request),
@@ -124,12 +124,14 @@ pub(crate) struct Term<'a> {
     driver: &'a mut Driver,
     committed: Snapshot,
     start: TermStart,
-    /// Whether the store's identity must be checked again before the next batch.
+    /// Whether to check, before the next batch, that the store is consistent with the metadata that
+    /// other servers have seen.
     disputed: bool,
     received: Vec<Request>,
     queue: VecDeque<Request>,
     in_flight: Option<InFlight>,
-    /// How many commands to decide one at a time, because the store rejected their batch.
+    /// How many of the next commands get a batch of their own, to find the one that made the
+    /// metadata store reject a batch.
     unbatched_commands: usize,
     /// The brokers to fence in the next batch, each with its broker epoch and the reason.
     to_fence: BTreeMap<BrokerId, (i64, BrokerFailure)>,
@@ -145,8 +147,8 @@ pub(crate) struct Term<'a> {
 }
 
 impl<'a> Term<'a> {
-    /// Starts a term from the loaded metadata, and queues its first commands. `features` sets the
-    /// feature levels of a new cluster.
+    /// Starts this controller's term as the active controller, and queues the term's initial
+    /// commands. `features` sets the feature levels of a new cluster.
     pub(crate) fn begin(
         driver: &'a mut Driver,
         committed: Snapshot,
@@ -308,8 +310,8 @@ impl<'a> Term<'a> {
         StepDown::Left(mode)
     }
 
-    /// Decides the queued requests, unless a batch is in flight or a mode switch has paused
-    /// changes.
+    /// Turns queued requests into the next batch of metadata records, unless a batch is being
+    /// committed or a mode switch has paused metadata changes.
     fn start_batch(&mut self) {
         if self.in_flight.is_some() || self.freeze.is_on() {
             return;
@@ -373,8 +375,8 @@ impl<'a> Term<'a> {
         .boxed()
     }
 
-    /// Marks the outcomes so far of each queued request as committed. A queued request has outcomes
-    /// if only some of its commands fitted into the last batch.
+    /// Marks the command results that queued requests already have as committed. A request stays
+    /// queued with results if only some of its commands fitted into the last batch.
     fn settle(&mut self) {
         self.queue.iter_mut().for_each(Request::settle);
     }
@@ -384,7 +386,8 @@ impl<'a> Term<'a> {
     fn handle_rejection(&mut self, reason: String) -> Result<(), StepDown> {
         let batch = self.in_flight.take().expect("only a batch in flight can be refused");
         if batch.records > 0 {
-            // Step down: part of the batch is committed, so its commands cannot be decided again.
+            // Step down instead of retrying the commands: some of their records are already
+            // committed.
             return Err(CommitError::Unavailable(reason).into());
         }
         self.unbatched_commands = batch::requeue(&mut self.queue, batch.finished, &reason);

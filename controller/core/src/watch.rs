@@ -28,7 +28,7 @@ use crate::epoch;
 /// The number of images kept for brokers that reconnect. The images share all unchanged data.
 const RING_IMAGES: usize = 64;
 
-/// One committed image.
+/// A committed metadata image, with its controller epoch and offset.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub epoch: ControllerEpoch,
@@ -126,7 +126,8 @@ impl Published {
     }
 }
 
-/// Encodes records into messages; at least one, which may be empty.
+/// Encodes metadata records into stream messages. Returns one empty message if there are no
+/// records.
 fn chunks(records: &[Record]) -> Arc<[Bytes]> {
     let encode = |records: &[Record]| Bytes::from(codec::encode_records(records));
     if records.is_empty() {
@@ -135,7 +136,7 @@ fn chunks(records: &[Record]) -> Arc<[Bytes]> {
     codec::batches(records).map(encode).collect()
 }
 
-/// What the active controller has published. Empty while this controller is not active.
+/// The metadata that this controller streams to brokers. Empty while it is not active.
 #[derive(Debug, Default)]
 pub struct Publication {
     current: watch::Sender<Option<Arc<Published>>>,
@@ -241,7 +242,8 @@ struct Sending {
     /// already sent on this stream.
     deletion_proofs_from: Offset,
     queue: VecDeque<MetadataBatch>,
-    /// Returns the leases that a broker must hold for an image.
+    /// Returns how brokers must prove that they are alive (heartbeats, znodes) under a metadata
+    /// image.
     leases: Box<dyn Fn(&ClusterImage) -> Leases + Send + Sync>,
     /// Marks the broker as connected for the lifetime of the stream.
     _connection: Option<ConnectionGuard>,

@@ -175,7 +175,8 @@ impl Cluster {
         Ok(copies)
     }
 
-    /// Makes controllers reject every store of an older generation, also after a restart.
+    /// Makes the controllers refuse all metadata stores that predate this recovery, even after they
+    /// restart.
     pub(crate) async fn abandon_stores(
         &self,
         ids: &[ControllerId],

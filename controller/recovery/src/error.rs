@@ -1,4 +1,4 @@
-//! Why a recovery did not run, or did not finish.
+//! Why a metadata recovery did not start, or did not finish.
 
 use metadata::{ControlError, ControllerId};
 

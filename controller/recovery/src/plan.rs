@@ -1,4 +1,5 @@
-//! Computes the plan of a recovery from the survey, without I/O.
+//! Plans a metadata recovery from the metadata copies and log reports that the servers sent. No
+//! I/O.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

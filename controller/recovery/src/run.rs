@@ -51,7 +51,8 @@ impl Operator for Unattended {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// `recovered`, or `waiting` if nothing was changed and partitions wait for replicas.
+    /// The recovery's outcome: `recovered`, or `waiting` if nothing was changed and partitions wait
+    /// for replicas.
     pub result: &'static str,
     pub mode: Mode,
     pub generation: u32,

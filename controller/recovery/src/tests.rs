@@ -80,7 +80,8 @@ fn of_broker(id: i32, offset: u64, known: &[TestTopic], on_disk: &[(TestTopic, i
     ImageCopy { logs: Some(report(id, &logs)), ..copy(Origin::Broker, id, offset, image(known)) }
 }
 
-/// Builds a survey in which the controller with an in-memory copy is active.
+/// Builds the input to a recovery plan from these metadata copies. A controller whose copy came
+/// from its memory counts as the active one.
 fn survey(copies: impl IntoIterator<Item = ImageCopy>) -> Survey {
     let mut survey = Survey::default();
     for copy in copies {

@@ -1,4 +1,5 @@
-//! Serves another broker that repairs a corrupt range, whatever the role of this replica.
+//! Serves intact batches to another broker that is repairing its corrupt log. Both leaders and
+//! followers do this.
 
 use kafka::messages::fetch::{FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData};
 use kafka::{Chunks, ErrorCode};

@@ -13,7 +13,8 @@ pub(super) struct Batches {
     pub(super) aborted: Vec<AbortedTransaction>,
 }
 
-/// The records as a region of their file, if that is possible without reading them.
+/// Returns the records as a segment file region for a zero-copy send, or `None` if they must be
+/// read into memory.
 pub(super) fn zero_copy(read: &Read, aborts: &AbortLookup) -> Option<Batches> {
     let Read::Cold(cold) = read else { return None };
     let (file, bytes) = aborts.is_empty().then(|| cold.cached_region())??;

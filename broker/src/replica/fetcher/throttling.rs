@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::{Fetcher, FetcherOptions, Following, ReplicaKey, Throttles};
 
-/// The delay before the next throttled partition is admitted, if the previous one has nothing to
-/// fetch.
+/// Throttled partitions take turns to fetch. This is the delay before the next one's turn if the
+/// current one has nothing to fetch.
 const TURN_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn is_throttled(

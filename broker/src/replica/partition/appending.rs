@@ -20,9 +20,11 @@ type Wait<'a> = Option<(&'a Arc<Completion>, usize)>;
 /// When a batch may be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledge {
-    /// Once the leader has appended it, and synced it if `flush.messages` requires that.
+    /// Acknowledge once the leader has appended the batch, and synced it if `flush.messages`
+    /// requires that.
     WhenFlushed,
-    /// Once the whole ISR has appended it, and synced it if `flush.messages` requires that.
+    /// Acknowledge once the whole ISR has appended the batch, and synced it if `flush.messages`
+    /// requires that.
     WhenReplicated,
 }
 

@@ -67,8 +67,8 @@ impl Partition {
         let is_deleted = self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(gone)?;
-        // The leader has every record of this log, so clear the flag that protects it as the
-        // possibly last copy of committed records.
+        // Clear the flag that protects this log as possibly the only copy of committed records: the
+        // leader has all of its records.
         log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
         let mut follow_offsets = |log: &mut Log| {
             replica.update_follower_high_watermark(
@@ -264,8 +264,8 @@ impl Partition {
         }
     }
 
-    /// Truncates a halted follower whose extra records have been saved to a separate log (a stray),
-    /// and lets it fetch again. Returns false if `halt` is no longer the current halt.
+    /// Truncates a follower that had refused to truncate, and lets it fetch again. The caller must
+    /// first save the records to be removed. Returns false if `halt` is outdated.
     pub fn truncate_halted(&self, halt: Halt) -> Result<bool, ReplicaError> {
         let mut state = self.lock();
         if state.halt != Some(halt) {

@@ -153,9 +153,9 @@ impl Partition {
         self
     }
 
-    /// Calls `switch` with the log and the high watermark to move the log to another directory, and
-    /// adopts the high watermark slot that it returns. `None` if the replica is halted or its log
-    /// is gone.
+    /// Moves the log to another log directory by calling `switch`, which returns the replica's
+    /// entry in that directory's high watermark file. `None` if the log is gone, or if this
+    /// follower has stopped fetching to avoid a truncation.
     pub(crate) fn relocate<E>(
         &self,
         switch: impl FnOnce(&mut Log, i64) -> Result<HighWatermarkSlot, E>,
@@ -178,8 +178,8 @@ impl Partition {
         state
     }
 
-    /// Locks the state for an operation after which the periodic ISR and disk checks may keep
-    /// skipping this replica.
+    /// Locks the state without clearing [`IdleFlags`], so the periodic ISR and disk checks keep
+    /// skipping an idle replica.
     fn lock_quietly(&self) -> MutexGuard<'_, State> {
         if let Ok(state) = self.state.try_lock() {
             return state;
@@ -436,7 +436,7 @@ impl Partition {
         Ok(replica.leader(-1)?.low_watermark(log_start_offset, is_alive))
     }
 
-    /// Whether this broker leads, and no other replica can have been elected meanwhile.
+    /// Whether this broker is the leader, and no other replica is eligible to replace it.
     pub fn leads_alone(&self) -> bool {
         matches!(
             self.lock_quietly().replica.role(),

@@ -22,9 +22,9 @@ pub(super) struct Checkpoint {
     pub(super) rejected: Option<RejectedState>,
 }
 
-/// A metadata store state that was rejected because it conflicts with what another server has seen.
-/// It is saved because the next active controller might miss the conflict: if the store does not
-/// record its past controller terms, commits made before the report can hide it.
+/// Identifies metadata that was rejected for conflicting with what another server has seen. It is
+/// saved so that the next active controller rejects it too. In a store that keeps no history of
+/// controller terms, newer commits could otherwise hide the conflict.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct RejectedState {
     pub(super) generation: u32,
@@ -44,7 +44,7 @@ impl RejectedState {
     }
 }
 
-/// The checkpoint file in a controller's directory.
+/// The file in which a controller records the newest metadata that it has seen.
 #[derive(Clone, Debug)]
 pub struct CheckpointFile {
     directory: PathBuf,
@@ -75,8 +75,8 @@ impl CheckpointFile {
         self.directory.join(FILE)
     }
 
-    /// Reads the checkpoint. An unreadable file yields one that says only that this controller has
-    /// served before.
+    /// Reads the checkpoint file. If it is unreadable, returns a placeholder that records only that
+    /// this controller has used a metadata store before.
     pub(super) fn read(&self) -> Checkpoint {
         let decode =
             |bytes: Vec<u8>| frame::decode(&bytes).map(|it| it.0).map_err(io::Error::other);

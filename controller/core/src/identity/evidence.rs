@@ -1,5 +1,5 @@
-//! Decides whether a store may serve, based on the marks (last seen metadata positions) of all
-//! servers. No I/O.
+//! Decides whether a metadata store is safe to use, by comparing it with the newest metadata that
+//! each server has seen. No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,12 +34,12 @@ impl Report {
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) checkpoint: Checkpoint,
-    /// The latest report of each server, by node id.
+    /// The newest metadata that each server has reported seeing, by node id.
     pub(super) reports: BTreeMap<i32, Report>,
 }
 
 impl Evidence {
-    /// Replaces the report of a server. `None` means that the server has not seen any store.
+    /// Records the newest metadata that server `id` has seen. `None` means that it has seen none.
     pub(super) fn record(&mut self, id: i32, report: Option<Report>) {
         self.reports.remove(&id);
         if self.reports.len() < REPORTS_MAX {
@@ -51,8 +51,8 @@ impl Evidence {
         self.reports.retain(|_, it| now.duration_since(it.received) < REPORT_LIFETIME);
     }
 
-    /// Checks a store that was just loaded against this controller's checkpoint and the other
-    /// servers' reports.
+    /// Checks that the metadata just loaded from the store is consistent with the metadata that
+    /// this controller and the other servers have seen before.
     pub(super) fn admit(&mut self, store: StoreState<'_>) -> Result<(), Conflict> {
         if let Some(mark) = &self.checkpoint.mark {
             if let Some(rejected) = self.checkpoint.rejected.as_ref().filter(|it| it.matches(store))

@@ -1,5 +1,5 @@
-//! The result of the store identity check, shared by the driver, the gRPC service and the health
-//! checks.
+//! Shares between the controller's tasks whether the metadata store is consistent with the metadata
+//! that servers have seen before.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

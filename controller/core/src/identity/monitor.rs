@@ -39,7 +39,8 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// Loads the checkpoint into the guard.
+    /// Creates the monitor, and loads this controller's saved summary of the metadata from `file`
+    /// into `guard`.
     pub(crate) fn open(
         guard: Arc<StoreGuard>,
         multiplexer: StoreMultiplexer,
@@ -72,8 +73,8 @@ impl Monitor {
             if mark.is_some_and(|it| it.position.epoch.generation < hint.lost_before) {
                 self.guard.set_checkpoint(Checkpoint::default());
             }
-            // Halt if a metadata conflict keeps the store from opening, because no leader will be
-            // elected to report it. Conflicts from manual edits are left to the leader.
+            // If inconsistent metadata keeps the store from opening, report it here, because no
+            // leader will be elected to do so. Manual ZooKeeper edits are left to the leader.
             let unopened = self.multiplexer.conflict().filter(|it| it.kind != ConflictKind::Edited);
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
                 self.guard.halt(&conflict);
@@ -87,7 +88,8 @@ impl Monitor {
         }
     }
 
-    /// Writes the checkpoint if it has changed.
+    /// Saves this controller's summary of the newest metadata that it has seen, if that has
+    /// changed.
     pub(crate) async fn persist(&self) {
         let mut written = self.written.lock().await;
         self.guard.advance();
@@ -184,8 +186,8 @@ impl Monitor {
         }
         self.checked.notify_one();
         if self.multiplexer.divergence().is_some() {
-            // The leader missed that our raft logs have diverged, because the checkpoint that we
-            // sent may be too old. Refresh it from the local log for the next report.
+            // If the leader accepted this controller's metadata summary although their raft logs
+            // have diverged, the summary may be too old. Rebuild it for the next poll.
             if accepted && let Ok((position, image)) = self.multiplexer.read().await {
                 let mark = Some(Mark::of(position, &image));
                 self.guard.set_checkpoint(Checkpoint { mark, ..self.guard.checkpoint() });

@@ -52,7 +52,7 @@ impl Collection {
         *round = Some(Round { id, until: Instant::now() + duration, copies });
     }
 
-    /// The id of the open collection round, for which brokers should send their metadata.
+    /// The id of the current attempt to collect the brokers' metadata for a recovery, if any.
     pub(super) fn id(&self) -> Option<u64> {
         self.round().as_ref().map(|it| it.id)
     }
@@ -100,8 +100,8 @@ impl Collection {
         self.reports().since.get(&broker).is_some_and(|it| it.elapsed() >= self.timeout)
     }
 
-    /// Notes that elections wait for this broker. Returns false if that was already noted since its
-    /// last report.
+    /// Records that a warning has named this broker for not reporting its logs. Returns false if
+    /// one already has since the broker's last report.
     pub(super) fn note_missing(&self, broker: BrokerId) -> bool {
         self.reports().logged_missing.insert(broker)
     }

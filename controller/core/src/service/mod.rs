@@ -47,7 +47,8 @@ use crate::rejected_brokers::RejectedBrokers;
 use crate::switch::StoreMultiplexer;
 use crate::watch::{Connections, Publication};
 
-/// Implements the gRPC service. Every field is shared with the driver or fixed.
+/// The controller's gRPC service. Its fields are either immutable or shared with the active
+/// controller's event loop.
 pub struct ControllerService {
     pub id: ControllerId,
     pub cluster_id: Arc<str>,
@@ -103,7 +104,7 @@ impl BrokerLookups {
     }
 }
 
-/// Why the driver returned no result for a request.
+/// Why the controller returned no result for a request.
 pub(crate) enum RequestError {
     NotActive,
     /// The controller's request queue is full.

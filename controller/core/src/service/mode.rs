@@ -114,7 +114,8 @@ impl ControllerService {
         Ok(ChangeModeReply { not_active: None, preconditions })
     }
 
-    /// The record of the cluster's mode: the stored one, or a default if it has never switched.
+    /// The cluster's coordination mode (ZooKeeper or raft) as recorded in `image`, or a default
+    /// record if the cluster has never switched modes.
     fn current_mode(&self, image: &ClusterImage) -> ModeRecord {
         image.mode.as_deref().cloned().unwrap_or_else(|| ModeRecord {
             generation: FIRST_GENERATION,

@@ -237,7 +237,7 @@ impl ControllerService {
         copy.ok_or_else(|| Status::invalid_argument("the request contains no copy"))
     }
 
-    /// Makes this controller reject every store of an older generation.
+    /// Makes this controller refuse all metadata stores that predate a metadata recovery.
     pub(super) async fn abandon_stores(
         &self,
         request: Request<GiveUpStoresRequest>,
@@ -253,7 +253,7 @@ impl ControllerService {
         written.map_err(|_| Status::unavailable("timed out writing coordination.json"))
     }
 
-    /// Bootstraps a quorum of this controller alone from a copy of the metadata.
+    /// Creates a new raft quorum from recovered metadata, with this controller as its only voter.
     pub(super) async fn found(
         &self,
         request: Request<Streaming<FoundQuorumRequest>>,

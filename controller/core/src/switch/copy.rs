@@ -42,13 +42,14 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
 const RELOAD_BACKOFF: Duration = Duration::from_millis(200);
 /// The backoff before restarting a copy task that ended early.
 const RESTART_BACKOFF: Duration = Duration::from_millis(500);
-/// How long to wait for the copy task to finish once the target serves.
+/// How long to wait for the metadata copy task to exit after the mode switch has completed.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the active controller's last message once the mode switch is committed.
 /// That message has a hash of the metadata, which saves rereading the old store for comparison.
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The task that copies the metadata during one term of the target store's leader.
+/// The task that copies the cluster metadata into the target store of a mode switch. It runs on
+/// that store's leader, for one term.
 pub(super) struct Copy {
     pub(super) target: Arc<Opened>,
     pub(super) epoch: ControllerEpoch,
@@ -79,14 +80,15 @@ struct Received {
     stopped: Option<Stopped>,
 }
 
-/// Why replication over the current connection stopped.
+/// Why copying the metadata from the active controller stopped.
 enum Stopped {
     /// The stream failed or ended. The task must reconnect to the active controller.
     Ended(String),
     /// The switch is committed in the source store, as reported by the active controller or by that
     /// store. Only the active controller also sends the fingerprint of the final image.
     Left(ModeRecord, Option<u64>),
-    /// A store operation failed, so the target must be reloaded.
+    /// Reading or writing a metadata store failed. The target store of the mode switch must be
+    /// reloaded.
     Store(CommitError),
 }
 
@@ -103,7 +105,8 @@ impl From<tonic::Status> for Stopped {
 }
 
 impl Copy {
-    /// Runs until the target serves or this controller loses its leadership. Cancellation safe.
+    /// Copies the metadata until the mode switch completes or this controller stops leading the
+    /// target store. Cancellation safe.
     async fn run(self) {
         loop {
             let error = match self.target.quorum.store().load().await {
@@ -138,7 +141,8 @@ impl Copy {
             && takes_over(&self.target.store, copy.mode.as_deref(), mode)
     }
 
-    /// Replicates from each successive active controller until the switch commits.
+    /// Copies the metadata from the active controller, across failovers, until the mode switch
+    /// commits.
     async fn follow(&self, mut copy: ClusterImage) -> Result<(), CommitError> {
         Step::Copying.reached(self.target.generation);
         // Keep the received image across connections, because a full image is large.
@@ -393,8 +397,9 @@ impl Copy {
         if finished.fingerprint == source.fingerprint {
             return Ok(());
         }
-        // Do not rewrite a raft target that has copied all but the source's final commit. A raft
-        // log cannot be edited, so the mismatch must come from a manual edit in ZooKeeper.
+        // Keep a raft target that has every commit up to the switch, although it differs from the
+        // source. A raft log cannot be edited, so the difference must be a manual edit in
+        // ZooKeeper.
         let is_complete = copy.copied.is_some_and(|copied| copied.offset + 1 == position.offset);
         if is_complete && matches!(self.target.store, Store::Raft { .. }) {
             warn!("Ignoring changes that another client made to the source store");
@@ -465,12 +470,13 @@ impl Copy {
     }
 }
 
-/// The handle of the copy task, which runs while this controller leads the target store.
+/// The handle of the task that copies the metadata in a mode switch. It runs while this controller
+/// leads the target store.
 #[derive(Default)]
 pub(super) struct Copying {
     epoch: Option<ControllerEpoch>,
     task: JoinSet<()>,
-    /// The end of the backoff after the task has failed.
+    /// When to restart the metadata copy task after a failure.
     restart_at: Option<Instant>,
 }
 
@@ -490,7 +496,8 @@ impl Copying {
         }
     }
 
-    /// Returns, after a backoff, if the task ends before it is stopped. Cancel-safe.
+    /// Waits for the metadata copy task to exit unexpectedly, and then for the restart backoff.
+    /// Cancel-safe.
     pub(super) async fn failed(&mut self) {
         if self.task.join_next().await.is_some() {
             self.restart_at = Some(Instant::now() + RESTART_BACKOFF);
@@ -500,7 +507,7 @@ impl Copying {
         self.restart_at = None;
     }
 
-    /// Waits for the task to finish after the target has started serving.
+    /// Waits for the metadata copy task to exit after the mode switch has completed.
     pub(super) async fn finish(&mut self) {
         if timeout(FINISH_TIMEOUT, self.task.join_next()).await.is_err() {
             warn!("The target store is serving, but the copy task has not finished");

@@ -16,8 +16,9 @@ const FREEZE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum backoff after a freeze times out. The backoff doubles up to this limit, so that an
 /// unavailable target delays few commands.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// How many commits the target store may lag behind when a freeze begins. It catches up on them in
-/// one write. A busy source makes this many commits during one write to a slow ensemble.
+/// How many commits the target store of a mode switch may be behind when metadata changes are
+/// paused. It catches up in one write. A busy cluster makes about this many commits during one
+/// write to a slow ZooKeeper ensemble.
 const LAG_COMMITS_MAX: u64 = 100;
 
 /// Tracks whether metadata changes are paused for a mode switch.
@@ -26,7 +27,8 @@ pub(crate) struct Freeze {
     began: Option<FreezeStart>,
     /// The earliest time to pause metadata changes again, after a pause has timed out.
     not_before: Option<Instant>,
-    /// The backoff that followed the last pause of metadata changes that timed out.
+    /// The current backoff before metadata changes are paused again for a mode switch. It grows
+    /// each time a pause times out.
     backoff: Duration,
 }
 
@@ -91,8 +93,8 @@ impl Freeze {
     }
 }
 
-/// Returns the unfenced brokers that would count as dead if the target served now, or `None` if
-/// this controller has not opened the target yet.
+/// Returns the unfenced brokers that would be fenced if the mode switch completed now, or `None` if
+/// this controller has not opened the target store yet.
 pub(crate) fn unprepared(image: &ClusterImage, prepared: &Prepared) -> Option<Vec<BrokerId>> {
     let unfenced = image.brokers.values().filter(|broker| !broker.fenced).map(|broker| broker.id);
     match prepared {
@@ -102,7 +104,8 @@ pub(crate) fn unprepared(image: &ClusterImage, prepared: &Prepared) -> Option<Ve
     }
 }
 
-/// Whether the target store has nearly caught up, and every broker is ready for it.
+/// Whether a mode switch is nearly ready to commit: the target store has almost all the metadata,
+/// and no broker would be fenced by the switch.
 fn is_close(
     confirmed: Option<&Confirmation>,
     position: Position,

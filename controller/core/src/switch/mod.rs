@@ -38,7 +38,8 @@ pub use progress::Progress;
 /// metadata, and of any switch target.
 #[async_trait]
 pub trait Stores: Send + Sync + 'static {
-    /// Opens a store that will serve in `generation`. An error gives the cause and the remedy.
+    /// Opens a metadata store. `generation` is its number in the cluster's sequence of stores. An
+    /// error gives the cause and the remedy.
     async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError>;
 
     /// Returns the description of a new raft quorum whose only voter is this controller.
@@ -53,13 +54,13 @@ pub trait Stores: Send + Sync + 'static {
     /// Checks that a store of this kind can hold all the metadata in `image`.
     async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError>;
 
-    /// Removes the credentials from the previous store, once the store of `generation` serves.
+    /// Deletes the SCRAM credentials from the old metadata store after a mode switch.
     async fn remove_credentials(&self, _left: &Store, _generation: u32) {}
 
     /// Persists which stores to open at the next start. The file is synced before this returns.
     async fn remember(&self, hint: &Hint) -> Result<(), StoreError>;
 
-    /// The ephemeral znodes that brokers must hold while this store serves.
+    /// The ephemeral znodes that brokers must hold while the cluster uses this metadata store.
     fn znodes(&self, store: &Store) -> Vec<ZnodeLease>;
 
     /// The gRPC services between controllers, which do not depend on which stores are open.

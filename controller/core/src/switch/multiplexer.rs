@@ -1,4 +1,5 @@
-//! Presents the store that currently serves as the only store to the rest of the controller.
+//! Lets the controller use one handle for whichever metadata store is current, across switches
+//! between ZooKeeper and raft.
 //!
 //! Only `event_loop` changes which stores are open. `step` says what it must do next, and `search`
 //! asks the other controllers where the metadata is.
@@ -101,8 +102,8 @@ impl StoreMultiplexer {
         Self::start(me, None, hint, quorum)
     }
 
-    /// Creates a multiplexer that follows mode switches. `home` is the already open store that
-    /// holds the metadata.
+    /// Creates a multiplexer that changes metadata stores when the cluster switches between
+    /// ZooKeeper and raft. `home` is the current store, already open.
     pub fn new(
         me: ControllerId,
         stores: Arc<dyn Stores>,
@@ -202,8 +203,8 @@ impl MetadataStore for StoreMultiplexer {
 
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         if self.0.stores.is_some() {
-            // Wait until the peers have been asked which store holds the metadata: an abandoned
-            // quorum may be back without knowing that it was replaced.
+            // Wait until the other controllers have been asked which metadata store is current. A
+            // recovery may have replaced this controller's store while it was down.
             let mut states = self.0.state.subscribe();
             timeout(PEER_QUERY_TIMEOUT, states.wait_for(|it| it.peers_queried)).await.ok();
         }

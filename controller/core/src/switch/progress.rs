@@ -19,7 +19,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Logs that the switch to `generation` has reached this step.
+    /// Logs that a mode switch has reached this step. `generation` numbers its target store.
     pub(crate) fn reached(self, generation: u32) {
         let what = match self {
             Self::Planned => "planned: every controller opens the target store",
@@ -132,8 +132,8 @@ impl Progress {
         self.report().taken_over = Some(generation);
     }
 
-    /// Records a response to a command. The first one after a switch ends the measured pause in
-    /// metadata changes.
+    /// Call on every response to a command. On the first one after a mode switch, logs and records
+    /// how long the switch paused metadata changes.
     pub(crate) fn record_response(&self, mode: Option<&ModeRecord>, unix_ms: i64) {
         let mut report = self.report();
         if let Some(mode) = mode.filter(|mode| report.taken_over == Some(mode.generation)) {

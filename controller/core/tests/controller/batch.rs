@@ -24,8 +24,8 @@ fn name(command: &Command) -> Arc<str> {
     }
 }
 
-/// `NAME` raises that feature by one, `NAME*N` produces N records with numbered names, and `!` is
-/// rejected.
+/// A fake command handler, driven by the command's feature name. `NAME` raises that feature by one,
+/// `NAME*N` produces N records with numbered names, and `!` is rejected.
 fn decide(image: &ClusterImage, command: &Command) -> (Vec<Record>, Outcome) {
     let name = name(command);
     let outcome = match name.split_once('*') {

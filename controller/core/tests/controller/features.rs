@@ -7,7 +7,7 @@ use metadata::{Command, ControlError, Outcome, Uuid, codec};
 
 use crate::support::{CLUSTER, Ensemble, TestBroker};
 
-/// Submits without a build, as a release without feature levels does.
+/// Submits commands without the sender's version, as releases before feature levels do.
 async fn submit_raw(broker: &mut TestBroker, commands: Vec<Vec<u8>>) -> Vec<Outcome> {
     let commands = commands.into_iter().map(Into::into).collect();
     let request = SubmitRequest { cluster_id: CLUSTER.into(), commands, ..Default::default() };

@@ -1,5 +1,5 @@
-//! Tests how controllers handle servers that have seen other metadata, and ports that always refuse
-//! connections.
+//! Tests a metadata store that conflicts with what servers have seen before, and broker ports that
+//! refuse connections while the broker is alive.
 
 use std::time::Duration;
 

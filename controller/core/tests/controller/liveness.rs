@@ -1,4 +1,4 @@
-//! Heartbeat sessions with explicit time.
+//! Tests of broker heartbeat sessions, with timestamps passed in instead of a clock.
 
 use std::collections::BTreeSet;
 
@@ -70,7 +70,8 @@ fn sessions_last_one_interval_longer_while_no_broker_sends_heartbeats() {
     let mut sessions = sessions();
     sessions.begin(&image([broker(1, 10), broker(2, 11)]), 100, 0);
     sessions.beat(&beat(1, 10, 100), 100, 1500);
-    // Another controller may take over now, before any broker is fenced.
+    // No broker is sending heartbeats, so `expire` signals a controller handover and keeps both
+    // alive.
     assert!(sessions.expire(9000));
     assert_eq!(sessions.live(), BTreeSet::from([1, 2]));
     assert!(sessions.expire(10_500));

@@ -319,7 +319,8 @@ async fn the_hint_is_persisted_once_a_full_disk_has_space() {
     world.disks_are_full.store(false, Relaxed);
     let is_known = |hint: &Hint| hint.generation == 2;
     until(&mut only, |_, _| world.hints.lock().unwrap().get(&101).is_some_and(is_known)).await;
-    // The problem must be cleared, or it would appear to block the next switch.
+    // The status must stop reporting the disk error, or it would appear to block the next mode
+    // switch.
     until(&mut only, |reply, _| reply.problem.is_empty()).await;
 }
 
@@ -421,7 +422,8 @@ async fn a_controller_that_was_left_behind_finds_the_others() {
     left.reach(&world).await;
     until(&mut alone, |_, hint| hint.generation == 2).await;
 
-    // Controller 103 has opened the target store of an aborted switch, where elections never stop.
+    // Set up controller 103 as if it had missed the abort of a mode switch. It still has that
+    // switch's target store open, and the store keeps holding elections.
     let left = Arc::new(World::default());
     let home = left.store(&initial_store(), FIRST_GENERATION);
     let next = Some(Store::ZooKeeper { connect: "gone:2181".into() });
@@ -456,8 +458,8 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     running.shutdown().await;
     let mut again = world.start(101, &mut running).await;
     lost.elect(101);
-    // A controller that missed the request to abandon the store learns of it from its peers before
-    // it serves.
+    // Start a controller that missed the request to abandon the metadata store. It must learn of
+    // that from its peers before it can become active.
     let mut late = world.start(102, &mut running).await;
     until(&mut late, |_, hint| hint.lost_before == 3).await;
     let epoch = lost.elect(102);
@@ -545,7 +547,8 @@ async fn a_target_that_another_cluster_took_after_the_plan_is_not_written() {
     until(&mut only, decided).await;
     assert!(target.load().await.unwrap() == before, "the target was overwritten");
 
-    // After a restart the target is not even opened, and a new plan is rejected.
+    // After a restart, the controller must not open the other cluster's store, and must reject a
+    // new request to switch to it.
     running.shutdown().await;
     home.elect(101);
     let mut only = world.start(101, &mut running).await;

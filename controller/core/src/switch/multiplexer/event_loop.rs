@@ -427,7 +427,7 @@ fn log_move(hint: &Hint) {
     info!("The metadata is in {} now, generation {}", describe(&hint.home), hint.generation);
 }
 
-/// Describes a store for the log.
+/// Describes a metadata store for log messages.
 fn describe(store: &Store) -> String {
     match store {
         Store::Raft { group, .. } if group.is_nil() => "the first raft quorum".into(),

@@ -18,7 +18,8 @@ pub(super) enum Step {
     PrepareTarget(Store),
 }
 
-/// What a controller has on disk, and the stores that it has open, with their generations.
+/// The metadata stores that a controller has open, and the ones that it has recorded on disk for
+/// its next start.
 #[derive(Clone, Copy)]
 pub(super) struct Current<'a> {
     /// The on-disk record of which metadata stores to open, or `None` if writing it failed.

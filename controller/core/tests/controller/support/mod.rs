@@ -112,9 +112,9 @@ pub struct Ensemble {
     pub fence_on_process_death: bool,
     /// The highest `janus.version` that the controllers started from now on support.
     pub max_level: Level,
-    /// The raft log divergence that controllers report if they are started from now on.
+    /// An injected raft log conflict. Controllers started after it is set report it.
     pub divergence: Option<Conflict>,
-    /// The checkpoint file of the next controller.
+    /// The checkpoint file to give to the next controller that the test starts.
     pub checkpoint: Option<CheckpointFile>,
 }
 
@@ -278,7 +278,7 @@ impl Drop for TestController {
     }
 }
 
-/// A broker, as a controller sees it.
+/// A fake broker that only makes a broker's gRPC calls to the controller.
 pub struct TestBroker {
     pub client: ControllerClient,
     pub id: i32,
@@ -417,7 +417,7 @@ impl TestBroker {
         self.client.heartbeat(request).await.unwrap().into_inner()
     }
 
-    /// Registers, catches up, and is unfenced.
+    /// Registers this broker, applies the metadata, and waits until it is unfenced.
     pub async fn serve(&mut self) {
         self.try_register().await.unwrap();
         self.watch().await;
