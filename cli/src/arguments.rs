@@ -80,7 +80,7 @@ pub(crate) struct Common {
 enum Chosen {
     /// An explicit address, or that of a local cluster.
     Address(String),
-    /// A saved context.
+    /// A cluster connection saved with `janus context add`.
     Context(Context),
     /// No cluster was specified or found, so the default address is used.
     Unnamed,
@@ -222,7 +222,7 @@ impl Common {
 
     /// The local cluster, whether or not it exists.
     pub(crate) fn cluster(&self) -> Result<LocalCluster> {
-        // Only starting servers needs the binaries, so missing ones are reported then.
+        // Ignore missing server binaries here. Commands that start servers report them.
         self.local_cluster(find_binaries().unwrap_or_default())
     }
 
@@ -484,7 +484,8 @@ mod tests {
                 assert!(help.contains("janus "), "{} has no example", command.get_name());
             }
             assert!(command.get_about().is_some(), "{} has no description", command.get_name());
-            // Target subcommands are documented once, in their parent command.
+            // Skip subcommands that only select a server, as in `kill broker`: their parent
+            // documents them.
             let targets = ["kill", "stop", "pause", "resume", "start", "restart", "logs"];
             if !targets.contains(&command.get_name()) {
                 command.get_subcommands().for_each(check);

@@ -1,4 +1,4 @@
-//! Clusters that were given a name: `janus context`, and `--context` of every other command.
+//! Stores the named cluster connections that `janus context` manages and `--context` selects.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Usage;
 
-/// A saved cluster.
+/// The connection settings of a cluster, saved under a name by `janus context add`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Context {
     /// The bootstrap servers, as `HOST:PORT,...`.

@@ -20,7 +20,7 @@ use crate::Usage;
 pub(crate) enum Format {
     /// Aligned columns with a header (default on a terminal)
     Table,
-    /// Tab-separated fields, one row per line, without a header (default otherwise)
+    /// Tab-separated fields, one row per line, without a header (default in pipes and files)
     Plain,
     /// One JSON document, or one object per line for streaming commands
     Json,
@@ -35,7 +35,7 @@ pub(crate) struct Output {
     is_terminal: bool,
 }
 
-/// Rows under headers, for the formats `table` and `plain`.
+/// Tabular output, printed in the `table` or `plain` format.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     title: Option<String>,
@@ -86,7 +86,7 @@ impl Output {
         print_exact(&(text + "\n"))
     }
 
-    /// Writes one document of a stream, without a line end.
+    /// Writes one JSON document of a streaming command's output, without a trailing newline.
     pub(crate) fn write_json(
         &self,
         out: &mut impl Write,
@@ -98,7 +98,8 @@ impl Output {
         }
     }
 
-    /// Writes data of a record: exactly into a pipe or a file, escaped to a terminal.
+    /// Writes a record's bytes: unchanged to a pipe or file, and with control characters escaped to
+    /// a terminal.
     pub(crate) fn write_data(&self, out: &mut impl Write, data: &[u8]) -> io::Result<()> {
         match self.is_terminal {
             true => out.write_all(escape_bytes(data).as_bytes()),
@@ -128,7 +129,7 @@ impl Output {
         self.note(format!("warning: {}", escape(text.as_ref())));
     }
 
-    /// A spinner on a terminal, nothing elsewhere.
+    /// Creates a progress spinner, which is shown only on a terminal.
     pub(crate) fn progress(&self, text: impl Into<String>) -> ProgressBar {
         if self.quiet || !io::stderr().is_terminal() {
             return ProgressBar::hidden();

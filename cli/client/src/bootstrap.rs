@@ -17,7 +17,7 @@ impl Bootstrap {
         Self { servers: servers.into(), credentials: credentials.clone() }
     }
 
-    /// A cluster without TLS and SASL.
+    /// Creates bootstrap settings for a cluster without TLS or SASL.
     pub fn plaintext(servers: impl Into<String>) -> Self {
         Self::new(servers, &Credentials::default())
     }

@@ -43,7 +43,8 @@ impl Resource {
         Self { kind: 32, name: name.to_owned(), broker: None }
     }
 
-    /// Returns this config resource without its target broker, so that any broker may serve it.
+    /// Clears the broker that requests for this resource are routed to, so that any broker may
+    /// serve them.
     pub(crate) fn through_any_broker(self) -> Self {
         Self { broker: None, ..self }
     }
@@ -88,7 +89,7 @@ impl Change {
 }
 
 impl Client {
-    /// Every key of a resource, with its value and where that comes from.
+    /// Fetches every config of a resource, with its value and source.
     pub async fn describe_configs(
         &mut self,
         resource: &Resource,

@@ -24,7 +24,7 @@ use crate::credentials::{Credentials, now_ms};
 const CLIENT_ID: &str = "janus";
 /// The maximum response size, which guards against a bogus frame length.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
-/// How long one address of a name is tried before the next one is tried in parallel.
+/// How long to try one IP address of a host name before also trying the next one.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// The first two bytes of a TLS alert.
 const TLS_ALERT: usize = 0x1503;
@@ -77,7 +77,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Tries every address of a name, because a broker that hangs still accepts connections.
+    /// Connects to the first IP address of a host name that responds to a request. A TCP connection
+    /// is not enough, because a hung broker still accepts it.
     async fn first_responding(
         address: &str,
         resolved: Vec<SocketAddr>,
@@ -137,8 +138,8 @@ impl Connection {
             reauthenticate_at: None,
         };
         let served = connection.negotiate().await.map_err(|error| match error {
-            // The listener requires TLS, or rejects our certificate, which TLS 1.3 reports after
-            // the handshake.
+            // Detect a TLS failure: the listener requires TLS, or it rejected our certificate,
+            // which TLS 1.3 reports only after the handshake.
             ClientError::Unreachable { source, .. }
                 if source.kind() == io::ErrorKind::InvalidData =>
             {

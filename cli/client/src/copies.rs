@@ -15,7 +15,7 @@ const SIZES_INTERVAL: Duration = Duration::from_secs(2);
 /// The delay before measuring the lagging replicas again, if their logs have not grown.
 const SIZES_BACKOFF: Duration = Duration::from_millis(500);
 
-/// The brokers that are still catching up, by partition.
+/// The IDs of the brokers whose replicas are still catching up, by partition.
 pub type Behind = BTreeMap<PartitionName, Vec<i32>>;
 
 /// Tracks the progress of replicas that are catching up.

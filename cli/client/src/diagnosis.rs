@@ -53,7 +53,8 @@ impl Client {
                         return error;
                     }
                 }
-                // No problem was found. A consumer of an idle topic may wait indefinitely.
+                // No problem was found, so restart the timeout: a consumer of an idle topic may
+                // wait indefinitely.
                 None => wait = self.wait_policy.wait(),
             }
         }

@@ -14,7 +14,7 @@ const EVERYTHING: DescribeLogDirsRequest = DescribeLogDirsRequest { topics: None
 /// The timeout for probing a broker. It is short, because callers can do without the response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The log directories of one broker, together.
+/// A broker's disk usage, over all its log directories.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Disks {
     /// The size of each replica, in bytes.
@@ -72,7 +72,8 @@ impl Client {
         responses.filter_map(|(id, response)| Some((id, Disks::of(response).ok()?))).collect()
     }
 
-    /// Sends a request on a new connection, whose setup soon fails if the broker hangs.
+    /// Sends a request on a new connection, so that a hung broker is detected by the short
+    /// connection setup timeout.
     pub(crate) async fn probe<R: Request>(
         &self,
         id: i32,

@@ -31,7 +31,8 @@ impl Backlog {
         (1..=MARKERS_MAX).contains(&self.end.saturating_sub(self.committed))
     }
 
-    /// Counts the backlog's transaction markers in the response to [`request`].
+    /// Counts the transaction markers in this unconsumed offset range, given the Fetch response to
+    /// [`request`].
     pub fn markers(&self, response: &FetchResponse) -> i64 {
         let topics = response.responses.iter();
         let topics = topics.filter(|it| {

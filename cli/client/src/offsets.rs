@@ -26,7 +26,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// `IsolationLevel` in a request.
+    /// The value of the `IsolationLevel` field in Fetch and ListOffsets requests.
     pub fn level(self) -> i8 {
         (self == Self::Committed).into()
     }

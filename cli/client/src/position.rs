@@ -71,7 +71,7 @@ fn time_ms(text: &str) -> Option<i64> {
     time.map(Timestamp::as_millisecond).filter(|it| *it >= 0)
 }
 
-/// Numbers with units, such as `90s` or `1h30m`.
+/// Parses a duration such as `90s` or `1h30m`.
 fn duration(text: &str) -> Option<Duration> {
     let span = SpanParser::new().parse_span(text).ok()?;
     span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()

@@ -165,14 +165,14 @@ impl Client {
         brokers.into_iter().filter(|it| it.is_fenced).collect()
     }
 
-    /// Adds what a plan needs to a layout: the partition sizes and the cordoned brokers. Returns
-    /// the running brokers that did not report their sizes.
+    /// Adds the partition sizes and cordoned brokers to `layout`, for planning reassignments.
+    /// Returns the running brokers that did not report their sizes.
     pub async fn inspect_brokers(&mut self, layout: &mut Layout) -> Vec<i32> {
         let running: Vec<i32> = self.brokers().filter(|id| !layout.brokers.is_down(*id)).collect();
         let (disks, cordoned) =
             futures::future::join(self.disks_of(&running), self.cordoned_among(&running)).await;
-        // Exclude cordoned brokers. If one did not respond, the controller still rejects moves to
-        // it.
+        // Exclude cordoned brokers from the plan. If we missed one because it did not respond, the
+        // controller still rejects moves to it.
         for id in cordoned {
             layout.brokers.exclude(id);
         }
@@ -353,8 +353,8 @@ impl Client {
             if is_left && layout.leave(id).next().is_none() {
                 return Ok(moved.len());
             }
-            // Skip completed moves, which a broker's metadata may not show yet. Topics created
-            // meanwhile may still have replicas on the broker.
+            // Plan again, because new topics may have replicas on the drained broker. Skip the
+            // partitions already moved, which stale metadata may still show there.
             layout.partitions.retain(|it| !moved.contains(&(it.topic.clone(), it.partition)));
             self.inspect_brokers(&mut layout).await;
             let moves = layout.plan_drain(id)?;

@@ -22,7 +22,8 @@ impl Client {
 }
 
 impl Connection {
-    /// Sends a request and turns the broker's rejection into an error.
+    /// Sends a JanusStrays request, which manages logs that a broker keeps but does not serve.
+    /// Fails if the broker rejects it.
     pub async fn strays(&mut self, request: &StraysRequest) -> Result<Report> {
         let response = self.call(request).await?;
         match response.error {

@@ -15,7 +15,7 @@ const LEADERS: &str = "leader.replication.throttled.replicas";
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 
 impl Client {
-    /// Limits what each running broker sends and receives for these moves.
+    /// Sets replication throttles for these reassignments on every running broker.
     pub(crate) async fn throttle(&mut self, moves: &[Placement], bytes_per_s: u64) -> Result<()> {
         let topics = BTreeSet::from_iter(moves.iter().map(|it| it.topic.clone()));
         let layout = self.layout(Some(&Vec::from_iter(topics))).await?;

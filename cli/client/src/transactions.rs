@@ -267,8 +267,8 @@ impl Client {
         Ok(open)
     }
 
-    /// The open transactions that no coordinator knows, and that are unchanged after the
-    /// coordinators were queried.
+    /// Finds hanging transactions: those that are open in a partition, unknown to every
+    /// coordinator, and unchanged on a second check.
     pub async fn hanging_transactions(
         &mut self,
         only: Option<&PartitionName>,
@@ -294,7 +294,8 @@ impl Client {
         Ok(suspects)
     }
 
-    /// Writes an abort marker in place of a coordinator.
+    /// Aborts a hanging transaction by writing the abort marker directly, bypassing the
+    /// coordinator.
     pub async fn abort_hanging(&mut self, it: &OpenTransaction) -> Result<()> {
         let marker = WritableTxnMarker {
             producer_id: it.producer_id,

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// How long a wait lasts before its reason is reported.
+/// How long to wait before telling the user what the command is waiting for.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// How long to wait without any progress, and where the reason of a wait is reported.
+/// The timeout for a retry loop that makes no progress, and the callback that tells the user what
+/// it is waiting for.
 #[derive(Clone)]
 pub struct WaitPolicy {
     limit: Duration,
@@ -23,7 +24,7 @@ pub struct Wait {
     wait_policy: WaitPolicy,
     /// The time of the last progress.
     since: Instant,
-    /// When the wait began or last reported its reason.
+    /// When the last "waiting" message was printed or, if none was, when the wait began.
     quiet_since: Instant,
     reported_reason: String,
 }

@@ -22,7 +22,7 @@ const GRACE: Duration = Duration::from_millis(100);
 /// The timeout for fetching a metadata image, which may take many chunks.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long to wait for an active controller. Running controllers elect one in less.
+/// How long to wait for an active controller. Long enough for an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -30,7 +30,7 @@ const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) const SECRET_REJECTED: &str = "the controllers reject this secret; check that the secret file is a copy \
                                    of the cluster's janus.cluster.secret.file";
 
-/// Why a controller did not describe the quorum.
+/// Why a DescribeQuorum request to a controller failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ControllerError {
     /// The controller has a different cluster secret, or belongs to another cluster.
@@ -43,7 +43,8 @@ pub(super) enum ControllerError {
 /// The combined DescribeQuorum responses of the controllers.
 #[derive(Clone, Debug, Default)]
 pub struct Quorum {
-    /// The most authoritative response. `answered` lists all controllers that responded.
+    /// The most authoritative DescribeQuorum response. `answered` lists all controllers that
+    /// responded.
     pub view: Option<DescribeQuorumReply>,
     pub answered: Vec<i32>,
     /// How many controllers rejected our secret.

@@ -18,7 +18,7 @@ const LIBRARY: &str = "libdisk_faults.so";
 pub struct BadDisk {
     /// The data directory that faults apply to.
     pub data: PathBuf,
-    /// The control file that names the current fault.
+    /// The control file that tells the `disk-faults` library which disk fault to inject.
     pub trouble: PathBuf,
 }
 

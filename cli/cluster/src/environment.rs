@@ -20,7 +20,7 @@ const KEYS_OF_FLAGS: [(&str, &[&str]); 5] = [
     ("--port", &["listeners", "controller.listener.names", "janus.metrics.listener"]),
 ];
 
-/// The environment of a cluster's servers.
+/// The environment variables that a local cluster's servers are started with.
 #[derive(Debug, Default)]
 pub(crate) struct Environment {
     pub(crate) kept: Vec<(String, String)>,

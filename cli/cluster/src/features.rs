@@ -19,7 +19,7 @@ pub struct Features {
     /// Whether the `janus.version` feature level can be raised, because every server has reported
     /// support for a higher one.
     pub can_finalize: bool,
-    /// Controllers, then brokers.
+    /// The build of each server, controllers first and then brokers.
     pub servers: Vec<ServerBuild>,
 }
 
@@ -104,7 +104,7 @@ impl Features {
         format!("{noun} {}, {}", Vec::from_iter(builds).join(" and "), self.levels())
     }
 
-    /// The operator's next step, if there is one.
+    /// Advises the operator on the next step of an upgrade, if there is one.
     pub fn advice(&self) -> Option<&'static str> {
         self.can_finalize.then_some(
             "all servers support a higher janus.version; run `janus features finalize` once you no \

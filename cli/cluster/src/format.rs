@@ -30,7 +30,7 @@ pub fn format_server(settings: &Settings, cluster_id: ClusterId) -> Result<Vec<F
     Ok(formatted.collect::<Result<_, _>>()?)
 }
 
-/// The configuration of a server.
+/// Loads a server's settings from its configuration file.
 pub fn load(config: &Path) -> Result<Settings> {
     Settings::load(config, &[], config::environment())
         .map_err(|errors| Usage::new(errors.to_string()).into())
@@ -46,7 +46,7 @@ pub fn directories(settings: &Settings) -> Vec<PathBuf> {
     directories
 }
 
-/// Formats one directory.
+/// Formats one storage directory with the cluster ID.
 pub fn format_directory(
     directory: &Path,
     cluster_id: ClusterId,

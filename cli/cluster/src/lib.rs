@@ -103,7 +103,8 @@ pub struct LocalCluster {
     binaries: PathBuf,
     /// The disk fault injection library, preloaded into every server that this handle starts.
     disk_faults: Option<PathBuf>,
-    /// The fault injection library, if it is preloaded to redirect connections and skew clocks.
+    /// The path of the library preloaded into the servers to redirect connections and skew clocks,
+    /// if any.
     preload: Option<PathBuf>,
     /// The `broker.rack` of each broker of a new cluster.
     racks: BTreeMap<ServerId, String>,
@@ -198,7 +199,8 @@ impl LocalCluster {
         Some(self.data.join(secure::CLIENT_PROPERTIES)).filter(|path| path.exists())
     }
 
-    /// Creates the security files for [`UpOptions`], and makes this handle the administrator.
+    /// Creates the certificates and passwords for [`UpOptions`], and makes this handle connect as
+    /// the admin user.
     pub fn create_security_files(&mut self) -> Result<secure::SecurityFiles> {
         let files = secure::SecurityFiles::create_local(&self.data.join(secure::DIRECTORY))?;
         self.client_credentials = secure::administrator(Some(&files))?;

@@ -29,7 +29,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// The maximum number of chunks in flight in one direction of a connection. Beyond it, the sender
 /// is blocked.
 const CHUNKS_MAX: usize = 256;
-/// The number of chunks from which the latency of a link is measured.
+/// The number of recently forwarded data chunks used to measure a link's latency.
 const SAMPLES_MAX: usize = 101;
 /// The backoff before the proxy retries a server that refused a connection.
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);
@@ -47,21 +47,21 @@ pub struct LinkFaults {
     pub bytes_per_s: Option<u32>,
 }
 
-/// How a client retries a refused connection. The proxy has already accepted the connection when
-/// the server refuses it, so it must retry on behalf of a client that would give up on a closed
-/// connection.
+/// The proxy's retry policy when the target server refuses a connection. The proxy has already
+/// accepted the client's connection, so it must retry on behalf of a client that would give up if
+/// that connection closed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ConnectRetries {
     pub(crate) count: u32,
     pub(crate) backoff: Duration,
 }
 
-/// One direction between two peers.
+/// The network path from one server to another, in one direction, with its injected faults.
 #[derive(Debug, Default)]
 struct Link {
     /// The latency without faults.
     distance: Mutex<Duration>,
-    /// The latencies of the latest chunks that no fault affected.
+    /// The latencies of recently forwarded data chunks, excluding those affected by a fault.
     samples: Mutex<VecDeque<Duration>>,
     link_faults: watch::Sender<LinkFaults>,
     /// Bytes held back by a network partition.
@@ -90,7 +90,7 @@ impl Link {
 
 type Links<Peer> = Arc<Mutex<BTreeMap<(Peer, Peer), Arc<Link>>>>;
 
-/// All links between peers. Connections end when it is dropped.
+/// The fault injection proxies between all servers. Dropping this closes their connections.
 #[derive(Debug)]
 pub struct Network<Peer> {
     links: Links<Peer>,
@@ -129,18 +129,18 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
         Ok(port)
     }
 
-    /// Sets the faults of one direction.
+    /// Sets the faults injected into the traffic from `from` to `to`.
     pub fn set(&self, from: &Peer, to: &Peer, link_faults: LinkFaults) {
         self.link(from, to).link_faults.send_replace(link_faults);
     }
 
-    /// Sets the latency of one direction. Faults add to it.
+    /// Sets the base latency from `from` to `to`. Injected delays are added to it.
     pub fn set_distance(&self, from: &Peer, to: &Peer, latency: Duration) {
         *lock(&self.link(from, to).distance) = latency;
     }
 
-    /// The median time that recent traffic took in one direction, plus that of the other. `None`
-    /// without traffic.
+    /// The round-trip time between two peers: the sum of each direction's recent median latency.
+    /// `None` without traffic.
     pub fn round_trip(&self, one: &Peer, other: &Peer) -> Option<Duration> {
         Some(self.link(one, other).measured_latency()? + self.link(other, one).measured_latency()?)
     }

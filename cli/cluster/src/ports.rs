@@ -122,13 +122,13 @@ pub(super) fn choose(base: u16, sizes: Sizes) -> Option<(Vec<Server>, Claims)> {
     find(base, |ports| ports.servers(sizes))
 }
 
-/// Like [`choose`], for an arbitrary list of servers.
+/// Like [`choose`], finds a free block of ports, but for an arbitrary list of servers.
 pub(super) fn find(
     base: u16,
     servers: impl Fn(Ports) -> Vec<Server>,
 ) -> Option<(Vec<Server>, Claims)> {
     let first = if base == 0 { 10_000 + (std::process::id() % 20 * 1000) as u16 } else { base };
-    // If the requested port is above the usual range, search above it too.
+    // If the requested port is above `PORT_MAX`, extend the search up to `BASE_MAX`.
     let last = if first > PORT_MAX { BASE_MAX } else { PORT_MAX };
     let above = (first..=last).step_by(BLOCK_STEP as usize);
     let below = (10_000..first).step_by(BLOCK_STEP as usize);

@@ -35,7 +35,7 @@ impl WallClock {
         File::options().write(true).open(&self.0)?.write_all_at(&offset_ms.to_ne_bytes(), 0)
     }
 
-    /// How often the server has read its clock while it had an offset.
+    /// How many times the server has read its clock while the clock was skewed.
     pub fn skewed_readings(&self) -> io::Result<u64> {
         let mut count = [0; 8];
         File::open(&self.0)?.read_exact_at(&mut count, 8)?;
@@ -43,8 +43,8 @@ impl WallClock {
     }
 }
 
-/// The environment variables of the server in `directory`. Disk faults are enabled separately,
-/// because they slow down every write.
+/// The environment variables that preload the fault injection library into the server in
+/// `directory`. Disk faults are enabled separately, because they slow down every write.
 pub(crate) fn variables(
     directory: &Path,
     preload: Option<&Path>,
@@ -68,8 +68,8 @@ fn connect_retries(server: &Server, port: u16) -> ConnectRetries {
     }
 }
 
-/// Routes each server's connections to every port of the others through `network`, from its next
-/// start.
+/// Configures the servers to connect to each other through the fault injection proxies of
+/// `network`. Takes effect at each server's next start.
 pub(crate) async fn write_routes(
     network: &Network<ServerId>,
     servers: &[&Server],

@@ -33,7 +33,8 @@ pub enum ProcessState {
     Running,
     /// Stopped by SIGSTOP.
     Paused,
-    /// Ended (a zombie without other threads counts), or never started.
+    /// The process has exited or was never started. A zombie with no other threads counts as
+    /// exited.
     Gone,
 }
 

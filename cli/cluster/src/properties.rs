@@ -42,7 +42,7 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
     for (key, value) in defaults(cluster.of_role(Role::Broker).count()) {
         // Omit keys that Janus ignores, because every server would warn about them.
         let used = config::server_key(key).is_some_and(|key| key.usage == Usage::Used);
-        // Include the keys of the other mode, because the cluster may switch.
+        // Filter by role but not by metadata mode, because the cluster may switch modes later.
         if used && applies(key, server.id.role) {
             set(key, value);
         }

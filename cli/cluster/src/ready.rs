@@ -147,8 +147,8 @@ impl LocalCluster {
         }
     }
 
-    /// The command that makes a controller a voter, if it has no vote. The raft leader never
-    /// contacts such a controller, so it would never become ready.
+    /// The command to suggest if the controller is not a voter. The raft leader never contacts such
+    /// a controller, so it would never become ready.
     fn vote_command(&self, id: ServerId, endpoint: &str, quorum: &Quorum) -> Option<String> {
         let reply = quorum
             .view

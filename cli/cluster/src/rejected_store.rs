@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct RejectedStore {
     pub cluster_id: String,
-    /// The broker's DescribeQuorum response. Its `store_problem` holds the explanation.
+    /// The broker's DescribeQuorum response. Its `store_problem` says why the metadata store is
+    /// unusable.
     pub quorum: QuorumView,
 }
 

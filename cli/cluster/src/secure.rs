@@ -61,7 +61,7 @@ pub fn administrator(files: Option<&SecurityFiles>) -> Result<Credentials> {
 }
 
 impl SecurityFiles {
-    /// Creates the files that are missing. The CA, passwords and edited settings are never
+    /// Creates any missing security files. The CA, passwords and edited settings are never
     /// replaced.
     pub fn create(directory: &Path, wanted: &Certificates<'_>) -> Result<Self> {
         wanted.hosts.iter().try_for_each(|host| check_host(host))?;
@@ -155,7 +155,8 @@ impl SecurityFiles {
         keep(&self.path("admin.password"), &random_secret())
     }
 
-    /// Makes the controller with this metadata directory create the administrator.
+    /// Stores the admin user's SCRAM credentials in a controller's metadata directory, so that the
+    /// controller creates that user.
     pub(crate) fn add_admin(&self, directory: &Path) -> Result<()> {
         use authentication::scram::{random_salt, salted_password};
         let (password, salt) = (self.admin_password()?, random_salt());
@@ -208,7 +209,8 @@ pub(crate) fn scram_login(user: &str, password: &str) -> String {
     )
 }
 
-/// Settings for brokers and controllers, in both modes. They contain no password.
+/// The TLS, SASL and ACL settings of brokers and controllers, in either metadata mode. They contain
+/// no password.
 pub(crate) fn server_settings(directory: &Path) -> Vec<(&'static str, String)> {
     let fixed = [
         ("listener.security.protocol.map", "CLIENT:SASL_SSL,REPLICATION:SASL_SSL,CONTROLLER:SSL"),
@@ -234,7 +236,7 @@ fn stores(directory: &Path, key_store: &str) -> [(&'static str, String); 4] {
     ]
 }
 
-/// A path as the value of a property. Java reads properties as Latin-1.
+/// Escapes a path for a properties file, which Java reads as Latin-1.
 fn escape(path: &Path) -> String {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),

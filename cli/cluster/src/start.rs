@@ -285,7 +285,8 @@ impl LocalCluster {
                 if applies(key, server.id.role) {
                     let path = server.id.properties(&self.data);
                     let mut file = config::PropertiesFile::parse(&text::read(&path)?)?;
-                    // Also replace the same setting in another unit, which could take precedence.
+                    // Also replace the setting's variants in other units (such as `.ms` and
+                    // `.hours`), which could take precedence.
                     let is_replaced = |other: &&str| {
                         without_unit(other) == without_unit(key)
                             && options.set.iter().all(|it| it.0 != *other)

@@ -20,7 +20,7 @@ const FORMAT: u32 = 1;
 const FILE: &str = "cluster.json";
 const LOCK: &str = "cluster.lock";
 
-/// The coordination model of a cluster.
+/// Where a cluster stores its metadata: in ZooKeeper or in the controllers' raft quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
@@ -71,7 +71,7 @@ pub struct Server {
     /// Brokers only: the listener that other brokers replicate from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_port: Option<u16>,
-    /// Brokers and controllers: the metrics listener.
+    /// The port of the metrics listener. `None` for a ZooKeeper server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics_port: Option<u16>,
     /// The last process that ran as this server. It may have ended.
@@ -107,7 +107,7 @@ pub struct ClusterState {
     pub(super) prepares_ensemble: bool,
 }
 
-/// The exclusive right to change a cluster, held by one `janus` at a time.
+/// A file lock that lets only one `janus` process at a time change the local cluster.
 #[derive(Debug)]
 pub(super) struct Lock(#[allow(dead_code)] File);
 

@@ -12,9 +12,9 @@ use super::health::{Contact, Health, Reason, Unchecked};
 pub struct Status {
     /// How the cluster's state affects clients.
     pub health: Health,
-    /// What is wrong, the worst first.
+    /// The cluster's problems, the most severe first.
     pub problems: Vec<String>,
-    /// `problems` in structured form.
+    /// The same findings as `problems`, with severity, subject and advice as separate fields.
     pub reasons: Vec<Reason>,
     /// The checks that were skipped, and so are not reflected in `health`.
     pub unchecked: Vec<Unchecked>,
@@ -24,8 +24,8 @@ pub struct Status {
     /// Why servers refuse to use the metadata store (ZooKeeper or the raft log), and the remedy.
     /// Also listed in `problems`.
     pub store_problem: Option<String>,
-    /// The progress of self-healing, or why it is waiting. `None` if it is disabled or no
-    /// controller is active.
+    /// The progress of self-healing (automatic reassignment of a lost broker's replicas), or why it
+    /// is waiting. `None` if it is disabled or no controller is active.
     pub healing: Option<String>,
     /// A UUID in Kafka's 22-character base64 form.
     pub cluster_id: String,
@@ -49,7 +49,8 @@ pub struct Status {
     pub controllers: Vec<ControllerStatus>,
     /// The status of the ZooKeeper ensemble, if the cluster uses one.
     pub zookeeper: Option<ZooKeeperStatus>,
-    /// Local ZooKeeper servers that still run after a switch to another store.
+    /// Local ZooKeeper servers that are still running, although the cluster no longer stores its
+    /// metadata in them.
     pub unused_zookeeper: Vec<ZooKeeperServerStatus>,
     /// The number of topics, including internal ones. Like the counts below, `None` if no server
     /// returned metadata.
@@ -126,7 +127,8 @@ pub struct BrokerStatus {
     pub offline_replicas: Vec<String>,
     /// Log directories whose replicas reject writes for lack of space.
     pub full_directories: Vec<String>,
-    /// Partitions with corrupt records that no other replica has supplied.
+    /// Partitions with corrupt records on this broker that have not been repaired from another
+    /// replica.
     pub corrupt_replicas: Vec<String>,
 }
 
@@ -207,7 +209,8 @@ pub struct ZooKeeperServerStatus {
     /// The ZooKeeper server's `myid` if it is local, or else its 1-based position in the connect
     /// string.
     pub id: i32,
-    /// `leader`, `follower`, `down` (it does not serve) or `unknown` (it could not be checked).
+    /// The ZooKeeper server's role: `leader`, `follower`, `down` (not serving) or `unknown` (could
+    /// not be checked).
     pub role: String,
     pub contact: Contact,
     /// The ZooKeeper server's client address, as `HOST:PORT`.

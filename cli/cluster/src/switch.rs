@@ -16,7 +16,8 @@ use tokio::process::Command;
 use super::state::{ClusterState, Mode, Role, Server, ServerId, lock};
 use super::{LocalCluster, find_binaries, ports, properties, zookeeper};
 
-/// The ensemble size, as in a new cluster in ZooKeeper mode.
+/// The number of ZooKeeper servers to create for a switch to ZooKeeper mode, the same as for a new
+/// cluster.
 const SERVERS: i32 = 3;
 
 impl LocalCluster {
@@ -111,9 +112,9 @@ impl LocalCluster {
 /// How a run of `janus mode switch` ended.
 #[derive(Debug)]
 pub struct SwitchEnded {
-    /// The JSON report, or `None` if the switch failed.
+    /// The JSON output of `janus mode switch`, or `None` if the switch failed.
     pub report: Option<Value>,
-    /// The command's stderr.
+    /// The stderr output of `janus mode switch`.
     pub said: String,
 }
 

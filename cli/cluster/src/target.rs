@@ -7,7 +7,7 @@ use clap::Subcommand;
 pub enum Target {
     /// A broker, by node ID
     Broker {
-        /// 1, 2, ...
+        /// Node ID of the broker (1, 2, ...)
         #[arg(value_name = "N")]
         id: i32,
     },
@@ -28,7 +28,7 @@ pub enum Target {
     Leader {
         /// Topic name
         topic: String,
-        /// 0, 1, ...
+        /// Partition number (0, 1, ...)
         partition: i32,
     },
     /// All servers in the cluster

@@ -226,7 +226,7 @@ impl View {
         Self { cluster_id, brokers: brokers.collect(), ..Self::default() }
     }
 
-    /// Fetches the view from a broker.
+    /// Fetches a snapshot of the cluster metadata from a broker.
     pub(super) async fn fetch(client: &mut Client) -> Result<Self> {
         let metadata = client.metadata(None).await?;
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };

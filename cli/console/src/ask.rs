@@ -30,7 +30,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum Question {
     /// The current or most recent mode switch.
     Mode,
-    /// The topics whose names contain a text.
+    /// Requests the topics whose names contain the search text.
     Topics {
         find: String,
     },
@@ -41,7 +41,7 @@ pub(crate) enum Question {
     Config {
         topic: String,
     },
-    /// One record, untruncated.
+    /// Requests one record, with its value untruncated.
     Record {
         topic: String,
         partition: i32,
@@ -55,9 +55,9 @@ pub(crate) enum Question {
     BrokerConfig {
         id: i32,
     },
-    /// The groups whose lag is monitored.
+    /// Requests the consumer groups whose lag the console monitors.
     Groups,
-    /// The groups that match a filter.
+    /// Requests the consumer groups that match a search filter.
     GroupList {
         find: String,
     },
@@ -83,7 +83,7 @@ pub(crate) enum Question {
     },
 }
 
-/// A topic as its page shows it.
+/// The data for a topic's page in the web console.
 #[derive(Debug, Serialize)]
 struct TopicView {
     at_ms: u64,
@@ -95,7 +95,7 @@ struct TopicView {
     records: i64,
     /// The topic's size, counting one replica of each partition. `None` if not reported.
     size_bytes: Option<u64>,
-    /// The size of all replicas.
+    /// The total size of all replicas, in bytes.
     stored_bytes: Option<u64>,
     rates: Series,
     groups: Vec<GroupRow>,

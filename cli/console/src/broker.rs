@@ -12,7 +12,7 @@ const TOPICS_MAX: usize = 50;
 /// The details on a broker's page, beyond those in the overview.
 #[derive(Debug, Serialize)]
 pub(crate) struct BrokerDetails {
-    /// Topics with out-of-sync replicas first, then the largest.
+    /// The broker's replicas by topic: topics with out-of-sync replicas first, then the largest.
     topics: Vec<Replicas>,
     topics_all: usize,
     /// The capacity of the broker's fullest disk.

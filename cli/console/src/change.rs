@@ -27,7 +27,7 @@ pub(crate) enum Change {
     /// Writes one record.
     Produce {
         topic: String,
-        /// If absent, the partition is chosen from the key, as producers do.
+        /// The partition to produce to. If absent, it is chosen from the key.
         partition: Option<i32>,
         key: Option<String>,
         /// The record value, or `None` for a tombstone.

@@ -141,8 +141,8 @@ impl Progress {
     fn over(&self, window_ms: u64, change: impl Fn(&Moment, &Moment) -> f32) -> Option<f32> {
         let now = self.moments.back()?;
         let mut earlier = self.moments.iter().filter(|it| it.at_ms < now.at_ms);
-        // Large clusters are polled less often. If the window has no earlier sample, use an older
-        // one.
+        // If the averaging window has no earlier sample, fall back to one from before the window.
+        // Large clusters are polled that rarely.
         let last = earlier.clone().next_back();
         let then = earlier.find(|it| it.at_ms + window_ms >= now.at_ms).or(last)?;
         let seconds = (now.at_ms - then.at_ms) as f32 / 1000.0;

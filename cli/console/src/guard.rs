@@ -1,7 +1,8 @@
 //! Accepts only requests from the console's own page, and rejects those from other sites in the
 //! same browser.
 //!
-//! Remote visitors, and all visitors of a secured cluster, need the token that the command printed.
+//! Remote visitors, and all visitors of a secured cluster, need the access token that the console
+//! prints at startup.
 
 /// The parts of an HTTP request that the guard checks.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,6 +1,7 @@
-//! The verdict of the health model (`cli/cluster/src/health`) as headlines, the most severe first.
+//! Turns the health check's findings (`cli/cluster/src/health`) into the console's headlines, the
+//! most severe first.
 //!
-//! The console adds only what a single check cannot know: how a failover went.
+//! The console adds only the progress of a failover, which a single check cannot observe.
 
 use std::sync::Arc;
 
@@ -15,11 +16,11 @@ use crate::watch::Watch;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Sign {
-    /// Some requests of clients fail or wait.
+    /// Some client requests fail or block.
     No,
-    /// Clients are served, with less redundancy.
+    /// The cluster is degraded: it serves clients, but with reduced redundancy.
     Warn,
-    /// Nothing is wrong.
+    /// The cluster is healthy.
     Yes,
     /// The cluster's health is unknown.
     Open,

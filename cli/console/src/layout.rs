@@ -7,7 +7,7 @@ use kafka::messages::MetadataResponse;
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use uuid::Uuid;
 
-/// A topic and the number of a partition.
+/// A topic name and a partition index.
 pub(crate) type TopicPartition = (Arc<str>, i32);
 
 /// A snapshot of the cluster's brokers, topics and partition leaders.

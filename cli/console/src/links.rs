@@ -75,7 +75,7 @@ impl Links {
         Self { credentials: credentials.clone(), timeout, brokers: BTreeMap::new() }
     }
 
-    /// Updates the links when brokers join, leave or change address.
+    /// Updates the broker connections when brokers join, leave or change address.
     pub(crate) fn follow(&mut self, layout: &Layout) {
         self.brokers
             .retain(|id, link| layout.brokers.get(id).is_some_and(|it| it.address == link.address));
@@ -96,7 +96,7 @@ pub(crate) struct AnyLink {
 }
 
 impl AnyLink {
-    /// Creates a link to each bootstrap server, without connecting yet.
+    /// Creates a lazy connection to each bootstrap server.
     pub(crate) fn new(bootstrap: &Bootstrap, timeout: Duration) -> Self {
         let credentials = bootstrap.credentials.clone();
         let addresses = bootstrap.split(',').map(str::trim).filter(|it| !it.is_empty());
@@ -116,8 +116,8 @@ impl AnyLink {
         }
     }
 
-    /// Asks another broker first from now on, if the one that returned `metadata` has lost the
-    /// controller.
+    /// Switches to another broker for later requests if the one that returned `metadata` cannot
+    /// reach the controller.
     pub(crate) fn avoid_stale_broker(&mut self, metadata: &MetadataResponse) {
         let connection = self.links.first().and_then(|link| link.connection.as_ref());
         let Some(address) = connection.and_then(|it| it.redirect(metadata)) else { return };
@@ -126,7 +126,7 @@ impl AnyLink {
         }
     }
 
-    /// Asks the next broker first from now on.
+    /// Makes the next broker in the list the first choice for later requests.
     pub(crate) fn rotate(&mut self) {
         let first = self.links.len().min(1);
         self.links.rotate_left(first);

@@ -55,14 +55,14 @@ const GROUPS_MAX: usize = 500;
 /// 100,000 partitions.
 const HEALTH_BACKOFF_PER_PARTITION: Duration = Duration::from_micros(100);
 
-/// Watches one cluster.
+/// Polls one cluster and publishes snapshots of it for the console.
 #[derive(Debug)]
 pub struct Observer {
     pub(crate) bootstrap: Bootstrap,
     /// The handle on the local cluster's files and processes. `None` for a remote cluster.
     pub(crate) local: Option<LocalCluster>,
     watch: Mutex<Watch>,
-    /// Triggers the immediate publication of a view.
+    /// Wakes the task that publishes cluster snapshots, so that it sends one immediately.
     view_outdated: Notify,
     /// Triggers a metadata refresh when a broker goes down.
     broker_down: Notify,
@@ -81,7 +81,8 @@ impl Observer {
         Self::with_probe(bootstrap, local, probe)
     }
 
-    /// Like [`Self::new`], with a health probe that may have the secret of a remote cluster.
+    /// Like [`Self::new`], but uses the given health probe, which can carry the cluster secret
+    /// needed to query remote controllers.
     pub fn with_probe(
         bootstrap: Bootstrap,
         local: Option<LocalCluster>,
@@ -103,12 +104,12 @@ impl Observer {
         })
     }
 
-    /// Subscribes to views, which are published after events and every second.
+    /// Subscribes to cluster snapshots, which are published after events and every second.
     pub fn views(&self) -> watch::Receiver<Arc<View>> {
         self.views.subscribe()
     }
 
-    /// Publishes a `demo::Picture`, as JSON, for the page to show with the cluster.
+    /// Publishes a JSON snapshot of the `janus demo` shop (a `demo::Picture`) to the web page.
     pub fn show_shop(&self, picture: Value) {
         *self.shop.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(picture));
     }

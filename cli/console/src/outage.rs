@@ -12,7 +12,8 @@ use serde::Serialize;
 use crate::flow::Flow;
 use crate::layout::{Layout, TopicPartition};
 
-/// A partition is watched for resumed writes only if it had steady traffic this recently.
+/// After a broker fails, the console waits for writes to resume only on partitions that had steady
+/// traffic within this time before the failure.
 const BUSY_MS: u64 = 3_000;
 /// How long polling stays fast after a broker fails.
 const URGENT_MS: u64 = 15_000;
@@ -148,7 +149,7 @@ impl Outage {
         }
     }
 
-    /// The completed steps and the pending one.
+    /// Lists the failover steps that have completed, and the step that is pending.
     pub(crate) fn steps(&self, now_ms: u64) -> Vec<Step> {
         let broker = self.broker;
         let lost = format!("Broker {broker} lost");
@@ -166,7 +167,7 @@ impl Outage {
         let waits = format!("Broker {broker} is catching up");
         steps.push((self.in_sync_ms, "All replicas in sync".into(), waits));
         let done = steps.iter().filter(|(at, ..)| at.is_some()).count();
-        // Sort by the time of observation, which may differ from the order above.
+        // Sort the failover steps by when they were observed, with pending steps last.
         steps.sort_by_key(|(at, ..)| at.unwrap_or(u64::MAX));
         let step = |(at, done, waits): (Option<u64>, String, String)| Step {
             after_ms: at.unwrap_or(now_ms).saturating_sub(self.at_ms),

@@ -27,8 +27,8 @@ use crate::observe::{Observer, visible_ends};
 
 /// The request timeout. A Fetch response may be megabytes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Offsets per partition in one round of a search: few enough to cancel promptly, enough for
-/// throughput.
+/// How many offsets a text search reads from each partition at a time: few enough to cancel
+/// promptly, enough for throughput.
 const SEARCH_WINDOW: i64 = 50_000;
 const SHOWN_MAX: usize = 1_000;
 /// Values in a list are truncated to this size. A request for a single record returns all of it.
@@ -45,7 +45,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[serde(deny_unknown_fields)]
 pub(crate) struct Wanted {
     pub topic: String,
-    /// `None` reads all partitions.
+    /// The partition to read, or `None` for all partitions.
     #[serde(default)]
     pub partition: Option<i32>,
     #[serde(default)]
@@ -53,7 +53,7 @@ pub(crate) struct Wanted {
     /// The offsets at which to resume a previous read, by partition.
     #[serde(default)]
     pub positions: BTreeMap<i32, i64>,
-    /// Only records that hold this text.
+    /// The search text. Only records that contain it are returned.
     #[serde(default)]
     pub find: String,
     #[serde(default = "everywhere")]
@@ -66,13 +66,13 @@ pub(crate) struct Wanted {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Start {
-    /// Backwards from the end offset.
+    /// Reads backwards from the end offset.
     #[default]
     Newest,
     Oldest,
-    /// Forwards from this offset.
+    /// Reads forwards from this offset.
     Offset(i64),
-    /// From the first record at or after this time on, in milliseconds since 1970.
+    /// Starts at the first record at or after this timestamp, in milliseconds since 1970.
     Time(i64),
     /// Tails the topic.
     Follow,
@@ -110,7 +110,7 @@ pub(crate) enum ReadMessage {
     Failed(String),
 }
 
-/// A record as the page gets it.
+/// A Kafka record, in the form that is sent to the web page.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Shown {
     pub partition: i32,
@@ -128,7 +128,7 @@ pub(crate) struct Shown {
     pub cut: bool,
 }
 
-/// Text as a string, other bytes as an object with their base64.
+/// A record's bytes in JSON: a string if they are text, otherwise an object with their base64.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Text {

@@ -1,7 +1,7 @@
 //! Turns the active controller's recorded events into entries of the event list.
 //!
-//! Polling the metadata misses an outage that ends between two polls. The recorder keeps it, with
-//! its time and cause.
+//! Polling the metadata misses an outage that ends between two polls. The controller records such
+//! an outage, with its time and cause.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +10,8 @@ use recorder::{BrokerFailure, Cause, Cursor, Event, Page};
 
 use crate::events::{self, Change, Source};
 
-/// The number of controller processes whose cursors are kept.
+/// The maximum number of controller processes for which the console remembers how far it has read
+/// their events.
 const CURSORS_MAX: usize = 16;
 
 pub(crate) type Line = (Source, events::Event);

@@ -53,7 +53,7 @@ const COOKIE_NAME: &str = "janus-console";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A file of the page.
+/// A static file that the web console serves, such as a script or stylesheet.
 struct Asset {
     path: &'static str,
     kind: &'static str,
@@ -94,7 +94,7 @@ const PAGE: Asset = Asset {
     kind: "text/html",
     text: include_str!("../assets/page.html"),
 };
-/// The icons, shared with the reports.
+/// The SVG icons, which the HTML reports also use.
 const MARKS: &str = include_str!("../../style/marks.svg");
 
 impl Asset {
@@ -113,7 +113,7 @@ impl Asset {
 pub struct Address {
     listener: TcpListener,
     token: Option<String>,
-    /// What to open in a browser.
+    /// The console's URL, for opening in a browser.
     pub url: String,
 }
 
@@ -156,7 +156,8 @@ struct Site {
     changes: bool,
 }
 
-/// Serves the page until it is dropped. `changes`: whether its visitors may change the cluster.
+/// Serves the web console until the future is dropped. `changes` allows its users to modify the
+/// cluster.
 pub async fn serve(address: Address, observer: Arc<Observer>, changes: bool) {
     let site = Arc::new(Site { observer, guard: Guard { token: address.token }, changes });
     let router = Router::new()
@@ -284,7 +285,7 @@ async fn asset(request: Request) -> Response {
     }
 }
 
-/// Server-sent events: the newest view whenever there is one. A slow browser skips some.
+/// Streams cluster snapshots to the browser as server-sent events. A slow browser skips some.
 async fn live(State(site): State<Arc<Site>>) -> Response {
     let views = WatchStream::new(site.observer.views()).map(|view| {
         let json = serde_json::to_string(&*view).expect("a view is plain data");

@@ -3,9 +3,9 @@
 use kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use serde::Serialize;
 
-/// The protocol's code for the source of a default value.
+/// The DescribeConfigs source DEFAULT_CONFIG.
 const SOURCE_DEFAULT: i8 = 5;
-/// The protocol's code for the type of a password.
+/// The DescribeConfigs config type PASSWORD.
 const TYPE_PASSWORD: i8 = 9;
 /// Configs with these name suffixes are hidden, because other Kafka-compatible brokers may not mark
 /// their secrets as sensitive.
@@ -18,7 +18,7 @@ pub(crate) struct ConfigRow {
     /// The config source, or `None` for the default.
     set_by: Option<String>,
     default: Option<String>,
-    /// The value is withheld.
+    /// Whether the config is a secret, whose value is not sent to the browser.
     sensitive: bool,
 }
 

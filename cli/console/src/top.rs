@@ -160,7 +160,8 @@ fn topic_line(topic: &TopicRow, width: usize) -> String {
 fn bars(values: &[u32], columns: usize) -> String {
     let share = crate::flow::STEPS_MAX / columns;
     let top = values.iter().copied().max().unwrap_or(0).max(1);
-    // Buckets are aligned to the newest value.
+    // Group the samples into columns from the newest one, so that only the oldest column can be
+    // partial.
     let heights = values.rchunks(share).map(|some| some.iter().copied().max().unwrap_or(0));
     let bar = |value: u32| BARS[(u64::from(value) * 7).div_ceil(u64::from(top)) as usize];
     let mut bars: Vec<char> = heights.map(bar).collect();

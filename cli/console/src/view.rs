@@ -18,20 +18,19 @@ use crate::watch::{BrokerState, ControllerState, Group, Watch};
 const MAP_PARTITIONS_MAX: usize = 240;
 const MAP_REPLICAS_MAX: usize = 3_000;
 const TOPICS_MAX: usize = 30;
-/// The groups shown per topic.
+/// The maximum number of consumer groups shown per topic.
 const GROUPS_MAX: usize = 5;
 
-/// A cluster at a glance.
+/// A snapshot of the cluster, as the web page and `janus top` display it.
 #[derive(Clone, Debug, Serialize)]
 pub struct View {
     /// When this view was built, in milliseconds since 1970.
     pub at_ms: u64,
     /// The cluster ID from the metadata.
     pub cluster_id: Option<String>,
-    /// What is wrong, the worst first; never empty.
+    /// The cluster's health findings, the most severe first. Never empty.
     pub headlines: Vec<Headline>,
-    /// The document of `janus status`, from which the headlines are derived. `None` until a check
-    /// has succeeded.
+    /// The latest health check result, as in `janus status`. `None` until a check has succeeded.
     pub status: Option<Arc<Status>>,
     /// Whether a health check has ended, with a status or with an error.
     #[serde(skip)]
@@ -48,7 +47,7 @@ pub struct View {
     pub offline: usize,
     /// Under-replicated partitions.
     pub short: usize,
-    /// The steps of the last failover; empty when nothing failed for a while.
+    /// The steps of the latest broker failover. Empty if there was none recently.
     pub failover: Vec<Step>,
     /// Produce and consume rates, in records per second.
     pub rates: Series,
@@ -84,7 +83,7 @@ pub struct BrokerRow {
     pub state: BrokerState,
     /// When the broker's outage began, in milliseconds since 1970.
     pub since_ms: Option<u64>,
-    /// Whether an injected network partition isolates it from all other servers.
+    /// Whether an injected network partition isolates the broker from all other servers.
     pub cut_off: bool,
     /// The broker's client address as `HOST:PORT`, while the broker is live.
     pub address: Option<String>,
@@ -111,7 +110,8 @@ pub struct Map {
     /// Broker IDs. Character `i` of each partition's string in `topics` is the state of its replica
     /// on `brokers[i]`.
     pub brokers: Vec<i32>,
-    /// Each topic's name, with one string of replica state letters per partition.
+    /// Each topic's name, with one string per partition. Each letter is a replica's state; see
+    /// [`Map`].
     pub topics: Vec<(Arc<str>, Vec<String>)>,
     /// The number of partitions omitted because of the display limits.
     pub left_out: usize,
@@ -129,7 +129,7 @@ pub struct TopicRow {
     pub short: usize,
     /// The produce rate, in records per second.
     pub rate: u32,
-    /// The produce rates of the last two minutes.
+    /// The topic's produce rate samples for the last two minutes, in records per second.
     pub rates: Vec<u32>,
     /// The consumer groups that read the topic.
     pub groups: Vec<GroupRow>,
@@ -152,7 +152,8 @@ pub struct GroupRow {
 }
 
 impl GroupRow {
-    /// Whether the lag grows faster than noise and exceeds one second of consumption.
+    /// Whether the group is falling behind: its lag is growing significantly, and exceeds what it
+    /// consumes in one second.
     pub(crate) fn falls_behind(&self) -> bool {
         let noise = (self.rate / 100).max(1) as i32;
         self.growth.is_some_and(|it| it > noise) && self.lag > i64::from(self.rate)
@@ -177,7 +178,7 @@ pub(crate) struct GroupSummary {
 }
 
 impl Watch {
-    /// Builds the overview.
+    /// Builds the cluster snapshot that the web page and `janus top` display.
     pub(crate) fn view(&self, now_ms: u64) -> View {
         let outage = self.last_outage(now_ms);
         let brokers: Vec<BrokerRow> =

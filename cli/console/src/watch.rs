@@ -39,7 +39,7 @@ pub(crate) enum Observation {
     Gone(i32),
     /// The end offsets of all partitions whose leaders responded.
     Ends(Ends),
-    /// The end offsets of the partitions that a failover is waiting for.
+    /// The end offsets of only those partitions on which writes have not resumed after a failover.
     SomeEnds(Ends),
     /// A broker's DescribeLogDirs result.
     Disks(i32, Disks),
@@ -47,7 +47,7 @@ pub(crate) enum Observation {
     Groups(BTreeMap<String, Committed>),
     /// The result of a health check.
     Status(Result<Arc<Status>, String>),
-    /// New events of the active controller with this id.
+    /// A batch of new cluster events, with the ID of the active controller that recorded them.
     Events(i32, recorder::Page),
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Committed {
 /// The metadata mode and the active controller. Fields that the cluster does not report are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ControllerState {
-    /// `raft` or `zookeeper`.
+    /// The metadata mode: `raft` or `zookeeper`.
     pub mode: Option<String>,
     /// A counter that increases with every switch between ZooKeeper mode and raft mode.
     pub generation: Option<u32>,
@@ -124,7 +124,7 @@ pub enum BrokerState {
     Down,
 }
 
-/// The state accumulated from all observations.
+/// The console's model of the cluster, built from the results of polling it.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     pub layout: Arc<Layout>,

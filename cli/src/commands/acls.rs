@@ -74,16 +74,17 @@ pub(crate) struct Selection {
     /// Treat the resource names as prefixes
     #[arg(long)]
     prefixed: bool,
-    /// read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, idempotent-write or all
+    /// ACL operation: read, write, create, delete, alter, describe, describe-configs,
+    /// alter-configs, cluster-action, idempotent-write or all
     #[arg(long, value_name = "OPERATION,...", value_delimiter = ',')]
     operation: Vec<Operation>,
-    /// Write, describe and create on topics; write and describe on transactional IDs
+    /// Producer ACLs: write, describe and create on topics; write and describe on transactional IDs
     #[arg(long, requires = "topic")]
     producer: bool,
-    /// Read and describe on topics; read on groups
+    /// Consumer ACLs: read and describe on topics; read on groups
     #[arg(long, requires_all = ["topic", "group"])]
     consumer: bool,
-    /// Denials instead of permissions
+    /// Select DENY ACLs instead of ALLOW ACLs
     #[arg(long)]
     deny: bool,
 }

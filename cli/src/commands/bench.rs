@@ -18,7 +18,7 @@ use cluster::{KafkaOptions, KafkaRelease, Mode};
 const TURNS_DEFAULT: u32 = 3;
 const WARM_UP_DEFAULT_S: u64 = 300;
 
-/// Kafka's warm-up time is divided by this to get that of Janus, which has no JIT compiler.
+/// Janus warms up for Kafka's warm-up time divided by this, because it has no JIT compiler.
 const JANUS_WARM_UP_PART: u64 = 10;
 
 /// Benchmark Janus against Apache Kafka on this machine

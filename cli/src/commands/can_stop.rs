@@ -22,12 +22,12 @@ use crate::{AlreadyReported, Unknown};
 pub(crate) struct CanStop {
     /// Type of the server
     role: ServerRole,
-    /// Its ID, as shown by `janus status`
+    /// ID of the server, as shown by `janus status`
     id: i32,
-    /// Wait until it can stop, for at most --timeout
+    /// Wait until the server can stop safely, for at most --timeout
     #[arg(long)]
     wait: bool,
-    /// Accept an outage of what has no redundancy, such as a topic with one replica
+    /// Accept downtime that a lack of redundancy makes unavoidable, as for a topic with one replica
     #[arg(long)]
     allow_downtime: bool,
     #[command(flatten)]

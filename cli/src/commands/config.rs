@@ -300,7 +300,7 @@ fn paragraph(it: &Explanation) -> String {
     if !it.defaults_from.is_empty() {
         text += &format!("  defaults to the broker's {}\n", it.defaults_from.join(", "));
     }
-    // Reword `update` for text output only, because its JSON values must stay stable.
+    // Show the update mode as "dynamic" only in text output, because JSON values must stay stable.
     let update = it.update.replace("while it runs", "dynamic");
     text += &format!("  update   {update}\n");
     if !it.used {

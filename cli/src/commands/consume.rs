@@ -73,7 +73,7 @@ pub(crate) struct Consume {
     format: Template,
 }
 
-/// Also accepts the values of Kafka's `isolation.level`.
+/// Parses `--isolation`. Also accepts the values of Kafka's `isolation.level`.
 fn isolation_parser() -> impl TypedValueParser<Value = Isolation> {
     PossibleValuesParser::new([
         PossibleValue::new("committed").alias("read_committed"),
@@ -86,7 +86,7 @@ fn isolation_parser() -> impl TypedValueParser<Value = Isolation> {
 
 impl Consume {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
-        // From here on SIGTERM must not end this process before it has left its group.
+        // Handle signals from here on, so that the consumer leaves its group before exiting.
         let mut interrupts = Interrupts::new()?;
         let mut client = common.client().await?;
         let output = common.output();

@@ -1,4 +1,4 @@
-//! `janus context`: clusters that are saved under a name.
+//! `janus context`: manages named, saved cluster connections.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -44,7 +44,7 @@ pub(crate) struct Use {
     name: String,
 }
 
-/// Remove a saved context without affecting the cluster
+/// Remove a saved cluster connection without affecting the cluster
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus context remove shop")]
 pub(crate) struct Remove {
@@ -65,7 +65,8 @@ impl ContextCommand {
                 };
                 let secret_file = common.named_secret_file()?;
                 let command_config = common.named_command_config()?;
-                // Rejects an unusable file before it is saved.
+                // Load the credentials now, so that a context with an unusable properties file is
+                // not saved.
                 common.load_credentials()?;
                 let context = Context { bootstrap, secret_file, command_config, ask };
                 contexts.contexts.insert(name.clone(), context);

@@ -22,8 +22,8 @@ use crate::output::{Format, Output, print};
 use crate::{Unknown, Usage};
 use cluster::{LocalCluster, Mode, ServerId, Target, UpOptions, Which, find_binaries};
 
-/// The broker session timeout of a cluster that the demo creates (see `janus up`), and Kafka's
-/// default for others.
+/// The broker session timeouts that the demo assumes: that of `janus up` for a cluster it creates,
+/// and Kafka's default for an existing cluster.
 const LOCAL_SESSION_TIMEOUT_MS: u32 = 3_000;
 const OTHER_SESSION_TIMEOUT_MS: u32 = 9_000;
 const SWITCHED_WITHIN: Duration = Duration::from_secs(30);
@@ -112,7 +112,8 @@ impl Demo {
         // All members of the shop's groups join at once: a rebalance need not wait for more.
         let set = vec![("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())];
         let security = self.secure.then(|| cluster.create_security_files()).transpose()?;
-        // Print the demo page's URL before the cluster starts. An early request waits briefly.
+        // Print the demo page's URL before the cluster starts. A browser that connects early waits
+        // until the page is served.
         let address = announced(cluster.client_credentials().clone()).await?;
         let up = UpOptions { mode: self.mode, set, security, ..UpOptions::default() };
         let shop = async {
@@ -154,8 +155,8 @@ impl Demo {
         judge(&report.map_err(|_| anyhow!("the demo task panicked"))??, &output)
     }
 
-    /// Keeps the shop running until Ctrl-C. The only faults are those that users inject from the
-    /// page. Killed servers restart automatically.
+    /// Keeps the demo's shop workload running until Ctrl-C. The only faults are those that users
+    /// inject from the page. Killed servers restart automatically.
     async fn stay_open(
         &self,
         page: &Page,
@@ -294,7 +295,7 @@ async fn revive(cluster: LocalCluster, dead: Arc<Mutex<Vec<ServerId>>>) -> Resul
     Ok(format!("restarted {}", names.join(" and ")))
 }
 
-/// Moves the metadata to the other mode. No server is restarted.
+/// Switches the running cluster to metadata mode `to` (ZooKeeper or raft), without restarts.
 async fn switch(cluster: LocalCluster, to: Mode) -> Result<String> {
     let connect = match to {
         Mode::Raft => String::new(),

@@ -34,7 +34,7 @@ pub(crate) struct Init {
     /// The rack of each host, in the same order
     #[arg(long, value_name = "RACK,...", value_delimiter = ',')]
     racks: Vec<String>,
-    /// Coordination mode [default: raft, or that of the output directory]
+    /// Coordination mode [default: raft, or the mode of the existing deployment in --out]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
     /// Enable TLS, SCRAM and ACLs, and create the certificates
@@ -65,7 +65,8 @@ pub(crate) struct Update {
     /// The mode that the cluster has switched to
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// The ensemble that it has switched to [default: the hosts of --ensemble, with the chroot /janus]
+    /// ZooKeeper connection string after a switch to ZooKeeper mode [default: the hosts of
+    /// --ensemble, with the chroot /janus]
     #[arg(long, value_name = "HOST:PORT,.../CHROOT")]
     zookeeper: Option<String>,
     /// The directory that `janus deploy init` wrote

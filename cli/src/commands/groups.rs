@@ -94,7 +94,7 @@ impl List {
         let mut client = common.client().await?;
         let mut groups = BTreeMap::new();
         let brokers: Vec<i32> = client.brokers().collect();
-        // Each broker knows the groups that it coordinates.
+        // Query every broker, because each lists only the groups that it coordinates.
         for broker in brokers {
             for group in client.list_groups(broker).await? {
                 let (state, kind) = (group.group_state.to_string(), group.group_type.to_string());

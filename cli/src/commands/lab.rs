@@ -73,25 +73,27 @@ pub(crate) struct Run {
     /// modes, or `campaigns` for hundreds of faults of all types
     #[arg(value_name = "NAME_OR_FILE")]
     experiment: String,
-    /// Application to test instead of the lab's clients; it gets its address in BOOTSTRAP_SERVERS
+    /// Application to test instead of the lab's clients; it receives the brokers' addresses in
+    /// BOOTSTRAP_SERVERS
     #[arg(last = true, value_name = "COMMAND", conflicts_with_all = ["sweep", "resume", "secure"])]
     command: Vec<String>,
-    /// Coordination mode of the Janus cluster [default: raft, or both for a sweep or a set]
+    /// Coordination mode of the Janus cluster [default: raft, or both for --sweep, `suite` and
+    /// `campaigns`]
     #[arg(long, value_enum)]
     mode: Option<Modes>,
-    /// Additional systems to test: kafka-4.3, kafka-3.9, or cluster description files
+    /// Additional systems to test: kafka-4.3, kafka-3.9, or files that describe existing clusters
     #[arg(long, value_name = "SYSTEM,...", value_delimiter = ',')]
     beside: Vec<String>,
     /// Number of repeats per system [default: from the experiment]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     repeats: Option<u32>,
-    /// Run only this repeat; use the same seed to reproduce it
+    /// Run only the repeat with this number; pass the original --seed to reproduce it
     #[arg(long, value_name = "REPEAT", value_parser = clap::value_parser!(u32).range(1..))]
     only: Option<u32>,
     /// Random seed [default: from the experiment]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// Failure detection timeouts [default: from the experiment, or else equal if both modes run]
+    /// Failure detection timeouts [default: from the experiment, or else `equal` if both modes run]
     #[arg(long, value_enum)]
     timeouts: Option<Timeouts>,
     /// Number of partitions in the test topic [default: from the experiment]
@@ -117,18 +119,18 @@ pub(crate) struct Run {
     yes: bool,
     #[command(flatten)]
     security: TemporarySecurity,
-    /// The global flags that name credentials.
+    /// The global credential flags that were given, such as `--command-config`.
     #[arg(skip)]
     credentials: Vec<String>,
-    /// The credentials that they name.
+    /// The TLS and SASL credentials loaded from the flags in `credentials`.
     #[arg(skip)]
     login: Credentials,
-    /// The operator has agreed to faults in the existing clusters.
+    /// Whether the operator has confirmed that faults may be injected into existing clusters.
     #[arg(skip)]
     confirmed: AtomicBool,
 }
 
-/// Verify the records in saved client histories
+/// Verify the records in saved histories (logs of client operations)
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus lab check leader-kill-7\n  \
     janus lab check leader-kill-7/histories/raft-003.jsonl.zst -o json")]
@@ -160,7 +162,7 @@ enum Modes {
     /// ZooKeeper ensemble
     #[value(name = "zookeeper")]
     ZooKeeper,
-    /// Alternate between both modes
+    /// Alternate between raft mode and ZooKeeper mode
     Both,
     /// Skip Janus and test only the systems given with --beside
     None,
@@ -226,7 +228,7 @@ fn new(file: &Path, output: &Output) -> Result<()> {
     Ok(())
 }
 
-/// The text of an experiment, and where it is from.
+/// An experiment's unparsed definition, either built in or read from a file.
 struct Source {
     /// The name used in reports and output directories.
     name: String,
@@ -490,8 +492,8 @@ impl Run {
         experiment.timeouts = self.timeouts.unwrap_or(experiment.timeouts);
     }
 
-    /// The output directory: `--out`, or else `name`, numbered if it exists and the run is not
-    /// resumed.
+    /// The output directory: `--out`, or else `name`. A number is appended to `name` if that
+    /// directory exists, unless the run is being resumed.
     fn folder(&self, name: &str) -> PathBuf {
         if let Some(out) = &self.out {
             return out.clone();
@@ -512,7 +514,8 @@ fn release(name: &str) -> Option<KafkaRelease> {
     }
 }
 
-/// The system to compare with: Apache Kafka, or a cluster from a description file.
+/// Resolves `name` to a system to compare Janus with: an Apache Kafka release, or an existing
+/// cluster described in a file.
 fn other(name: &str, experiment: &Experiment, login: &Credentials) -> Result<Arc<dyn System>> {
     if let Some(release) = release(name) {
         return Ok(Arc::new(ApacheKafka::new(release, experiment)?));

@@ -154,7 +154,7 @@ pub(super) struct Switched {
     /// How long metadata changes were blocked: from the last command processed in the old mode to
     /// the first response in the new mode.
     freeze_ms: Option<i64>,
-    /// The number of controller commands that the switch delayed and that were retried.
+    /// The number of metadata changes that the mode switch delayed and that were retried.
     queued: i64,
     leaderless_partitions: i64,
     records_copied: u64,
@@ -425,8 +425,8 @@ impl Seen {
         problems.find(|problem| !problem.is_empty()).cloned()
     }
 
-    /// Waits briefly for the controller's first response in the new mode, to learn how long
-    /// metadata changes were blocked.
+    /// After a mode switch, waits briefly for the controller to process its first command, to learn
+    /// how long metadata changes were blocked.
     async fn with_freeze(self, controllers: &Controllers) -> Result<Self> {
         let (deadline, mut seen) = (Instant::now() + FIRST_ANSWER_WITHIN, self);
         while seen.active.as_ref().is_none_or(|it| it.freeze_ms < 0) && Instant::now() < deadline {

@@ -95,7 +95,8 @@ impl Counts {
     }
 }
 
-/// The producer owns its context, so the counters are shared through an `Arc`.
+/// The producer's callback context. The producer owns it, so the delivery counters are shared
+/// through an `Arc`.
 #[derive(Clone, Debug)]
 struct Deliveries(Arc<Counts>, Tokens);
 

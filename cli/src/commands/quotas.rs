@@ -28,7 +28,8 @@ pub(crate) enum Quotas {
     Set {
         #[command(flatten)]
         entity: Entity,
-        /// producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate or connection_creation_rate
+        /// Quotas to set: producer_byte_rate, consumer_byte_rate, request_percentage,
+        /// controller_mutation_rate or connection_creation_rate
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = quota)]
         quotas: Vec<(QuotaKey, Rate)>,
     },
@@ -48,22 +49,22 @@ pub(crate) enum Quotas {
 
 #[derive(Debug, Args)]
 pub(crate) struct Entity {
-    /// A user name
+    /// Select the quotas of this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Each user that has no quota of its own
+    /// Select the default quota for users that have none of their own
     #[arg(long, conflicts_with = "user")]
     default_user: bool,
-    /// A client ID
+    /// Select the quotas of this client ID
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// Each client ID that has no quota of its own
+    /// Select the default quota for client IDs that have none of their own
     #[arg(long, conflicts_with = "client_id")]
     default_client_id: bool,
-    /// An IP address
+    /// Select the quotas of this IP address
     #[arg(long, value_name = "IP")]
     ip: Option<String>,
-    /// Each IP address that has no quota of its own
+    /// Select the default quota for IP addresses that have none of their own
     #[arg(long, conflicts_with = "ip")]
     default_ip: bool,
 }
@@ -165,7 +166,7 @@ async fn list(common: &Common, filter: &Entity) -> Result<()> {
     })?)
 }
 
-/// A null name is the default entity.
+/// Formats one quota as JSON. A null entity name means the default quota.
 fn document(entity: &QuotaEntity, key: &str, value: Option<f64>) -> Value {
     json!({ "entity": Value::from_iter(entity.parts()), "key": key, "value": value })
 }

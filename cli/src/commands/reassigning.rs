@@ -1,4 +1,5 @@
-//! What the commands that reassign partitions share: the throttle, the plan and the progress line.
+//! Helpers for the commands that reassign partitions: the `--throttle` flag, and plan and progress
+//! output.
 
 use clap::Args;
 use client::placement::Placement;

@@ -25,19 +25,22 @@ pub(super) struct RecoverOptions {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Show what was found and what would be done, and change nothing
+    /// Show the recovery plan without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// A metadata export to consider along with the servers' copies
+    /// A file from `janus metadata export`, to consider along with the servers' copies of the
+    /// metadata
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Recover this copy instead of the best one, such as broker-1, controller-101 or export; `logs` needs no copy
+    /// Metadata copy to recover from instead of the best one, such as broker-1, controller-101 or
+    /// export; `logs` rebuilds the metadata from the partition logs
     #[arg(long = "use", value_name = "COPY")]
     copy: Option<String>,
     /// Elect leaders without waiting for replicas that are down or have lost their logs
     #[arg(long)]
     accept_data_loss: bool,
-    /// The controllers, if no broker can name them; needs --secret-file, and --cluster-id or --from
+    /// Controllers to contact if no broker can provide their addresses; needs --secret-file, and
+    /// --cluster-id or --from
     #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', value_parser = parse_voter)]
     controllers: Vec<(i32, String)>,
     /// The cluster.id in any server's meta.properties
@@ -255,7 +258,8 @@ fn summarize(report: &Report) -> String {
         false => format!("kept the store: {state}"),
     }];
     lines.extend(waiting_lines(&report.waiting, "waiting for the logs of"));
-    // Give no advice for topics omitted from the recovered metadata: the plan already did.
+    // Skip this advice for topics omitted from the recovered metadata, because the recovery plan
+    // printed earlier covers them.
     let is_omitted =
         |it: &Waiting| report.omitted_topics.iter().any(|omitted| omitted.topic == it.topic);
     if !report.waiting.iter().all(is_omitted) {

@@ -27,7 +27,7 @@ pub(crate) struct Roll {
     /// Restart only the servers of this type
     #[arg(long, value_name = "TYPE")]
     only: Option<Only>,
-    /// Accept an outage of what has no redundancy, such as a topic with one replica
+    /// Accept downtime that a lack of redundancy makes unavoidable, as for a topic with one replica
     #[arg(long)]
     allow_downtime: bool,
     /// Show the order and the commands without restarting anything
@@ -58,7 +58,7 @@ impl Roll {
         let mut steps = self.plan(&status)?;
         let progress = output.progress("checking the cluster");
         let wait_policy = common.wait_policy(&progress);
-        // Fail before the first restart, not halfway.
+        // Check every server up front, so that the rolling restart does not fail halfway.
         for Step { server, .. } in &steps {
             let check = probe.can_stop(*server, self.allow_downtime).await?;
             if check.lacks_redundancy || !check.unknown.is_empty() {
@@ -218,7 +218,8 @@ fn is_up(status: &Status, ServerId { role, id }: ServerId) -> bool {
     }
 }
 
-/// A value that changes at every restart, if the cluster reports one.
+/// Identifies a server's current process by a value that changes at every restart. `None` if the
+/// cluster reports none.
 fn incarnation(status: &Status, ServerId { role, id }: ServerId) -> Option<u128> {
     match role {
         Role::Broker => status.brokers.iter().find(|it| it.id == id)?.epoch.map(|it| it as u128),

@@ -1,4 +1,4 @@
-//! `janus security`: creates what a secured cluster needs.
+//! `janus security`: creates the certificates, admin user and settings of a secured cluster.
 
 use std::path::PathBuf;
 
@@ -32,7 +32,7 @@ pub(crate) struct Init {
     /// Directory to which you will copy each host's files [default: they stay in the output directory]
     #[arg(long, value_name = "DIR")]
     install_dir: Option<PathBuf>,
-    /// Validity of the certificates
+    /// Validity period of the certificates, in days
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
     /// Replace the certificates of these hosts and of the administrator

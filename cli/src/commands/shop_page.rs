@@ -19,7 +19,7 @@ use crate::output::Output;
 const DEAD_FOR: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A page that is served until this is dropped.
+/// The demo's web page, which is served until this value is dropped.
 pub(crate) struct Page {
     pub url: String,
     observer: Arc<Observer>,

@@ -30,7 +30,8 @@ pub(crate) struct StatusCommand {
     /// Wait until the cluster is healthy; the exit status is 1 if it is not after --timeout
     #[arg(long)]
     wait: bool,
-    /// The controllers of a remote cluster, if no broker can name them; needs --secret-file
+    /// Controllers of a remote cluster, for when no broker can provide their addresses; needs
+    /// --secret-file
     #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', value_parser = parse_voter, requires = "cluster_id")]
     controllers: Vec<(i32, String)>,
     /// The cluster.id in any server's meta.properties

@@ -32,32 +32,33 @@ pub(crate) enum Strays {
     Delete(Delete),
 }
 
-/// List strays, halted followers and offline replicas
+/// List stray logs (kept but not served), followers that stopped replicating, and offline replicas
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus strays list")]
 pub(crate) struct List {
-    /// A topic, or the directory name of one stray [default: all]
+    /// A topic, or the directory name of one stray (unserved) log [default: all]
     name: Option<String>,
     #[command(flatten)]
     filter: Filter,
 }
 
-/// Serve the records of strays or halted followers again, at their original offsets
+/// Restore records from stray (unserved) logs or halted followers, at their original offsets
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus strays restore orders\n  \
     janus strays restore orders --as orders-old\n  janus strays restore orders --replace")]
 pub(crate) struct Restore {
-    /// A topic, or the directory name of one stray
+    /// A topic, or the directory name of one stray (unserved) log
     name: String,
     #[command(flatten)]
     filter: Filter,
     /// Restore into a new topic
     #[arg(long = "as", value_name = "TOPIC", value_parser = topic_name)]
     rename: Option<String>,
-    /// Replace the logs of existing partitions; the displaced records become strays
+    /// Replace the logs of existing partitions; the replaced records are kept in stray (unserved)
+    /// logs
     #[arg(long, conflicts_with = "rename")]
     replace: bool,
-    /// Continue although a broker does not respond or a partition has no stray
+    /// Continue even if a broker does not respond or a partition has no stray log to restore
     #[arg(long)]
     allow_missing: bool,
     /// Do not ask for confirmation
@@ -65,7 +66,8 @@ pub(crate) struct Restore {
     yes: bool,
 }
 
-/// Let halted followers follow their leader; the records that it lacks become strays
+/// Resume replication on halted followers; records that the leader lacks are kept in stray
+/// (unserved) logs
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus strays resume orders")]
 pub(crate) struct Resume {
@@ -73,7 +75,7 @@ pub(crate) struct Resume {
     target: Target,
 }
 
-/// Delete strays permanently
+/// Permanently delete stray logs, which brokers keep but do not serve
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus strays delete orders --broker 2")]
 pub(crate) struct Delete {
@@ -83,7 +85,7 @@ pub(crate) struct Delete {
 
 #[derive(Debug, Args)]
 struct Target {
-    /// A topic, or the directory name of one stray
+    /// A topic, or the directory name of one stray (unserved) log
     #[arg(required_unless_present = "all")]
     name: Option<String>,
     /// Select all topics
@@ -97,8 +99,8 @@ struct Target {
 }
 
 impl Target {
-    /// Fetches the brokers' reports on unserved logs and replicas. `part` selects one list from a
-    /// report, and the call fails if that list is empty on every broker.
+    /// Fetches the brokers' reports on stray logs (kept but not served) and halted or offline
+    /// replicas. Fails if the list that `part` selects is empty in every report.
     async fn survey<T>(
         &self,
         common: &Common,
@@ -116,13 +118,13 @@ impl Target {
 
 #[derive(Debug, Args)]
 struct Filter {
-    /// Only on this broker
+    /// Select only logs on this broker
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
-    /// Only this partition
+    /// Select only logs of this partition
     #[arg(long, value_name = "N")]
     partition: Option<i32>,
-    /// Only this topic id
+    /// Select only logs with this topic ID
     #[arg(long, value_name = "ID", value_parser = topic_id, allow_hyphen_values = true)]
     topic_id: Option<Uuid>,
 }
@@ -233,7 +235,7 @@ impl Survey {
     }
 }
 
-/// Adds the broker to each item, and writes topic ids as Kafka does.
+/// Converts items to JSON, adding each one's broker ID and formatting topic IDs as Kafka does.
 fn documents<T: Serialize>(items: &[(i32, &T)]) -> Vec<Value> {
     let document = |(broker, item): &(i32, &T)| {
         let mut document = json!(item);

@@ -1,4 +1,4 @@
-//! `--secure` of the commands that create temporary clusters.
+//! The `--secure` flag, shared by the commands that create temporary clusters.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;

@@ -63,7 +63,7 @@ pub(crate) struct Up {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus down\n  janus down --wipe --yes")]
 pub(crate) struct Down {
-    /// Also delete all of its data
+    /// Also delete all of the cluster's data
     #[arg(long)]
     wipe: bool,
     /// Do not ask for confirmation
@@ -96,7 +96,7 @@ impl Up {
             security: security(self.secure, &mut cluster, common)?,
         };
         let running = cluster.running_servers()?;
-        // From here on Ctrl-C must not end this process before its servers.
+        // Handle Ctrl-C from here on, so that this process stops its servers before exiting.
         let mut interrupts = Interrupts::new()?;
         let started = tokio::select! {
             started = start(&cluster, &options, &output) => started,

@@ -55,7 +55,8 @@ pub(crate) enum Users {
 pub(crate) struct User {
     /// The user name, without "User:"
     name: String,
-    /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: those that the user has; both for a new user]
+    /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: the user's existing mechanisms; both for a new
+    /// user]
     #[arg(long, value_parser = mechanism)]
     mechanism: Option<ScramMechanism>,
 }

@@ -21,7 +21,8 @@ use cluster::{
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for an active controller. A running majority elects one sooner.
+/// How long to wait for an active controller. Long enough for an election if a majority of the
+/// voters is running.
 const ELECTED_WITHIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,7 +57,7 @@ pub(crate) struct QuorumRemoveCommand {
     after_help = "Format the new disk and start the controller first.\n\nExample:\n  janus quorum replace 102"
 )]
 pub(crate) struct QuorumReplaceCommand {
-    /// The node.id of the old and the new controller
+    /// The node.id of the voter to replace, which the new controller reuses
     id: i32,
     /// Listener address of the new controller [default: unchanged]
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_endpoint)]
@@ -234,7 +235,7 @@ impl Controllers {
         self.quorum.active()
     }
 
-    /// Converts to the type that the `recovery` crate uses.
+    /// Converts these connection details to the type that the `recovery` crate uses.
     pub(super) fn cluster(&self) -> recovery::Cluster {
         let (cluster_id, credentials) = (self.cluster_id.clone(), self.credentials.clone());
         recovery::Cluster { cluster_id, credentials, controllers: self.endpoints() }

@@ -65,7 +65,8 @@ pub struct KafkaOptions {
     pub small: bool,
     /// The disk fault injection library, preloaded into every server.
     pub disk_faults: Option<PathBuf>,
-    /// The fault injection library, if it is preloaded to redirect connections and skew clocks.
+    /// The path of the library preloaded into the servers to redirect connections and skew clocks,
+    /// if any.
     pub preload: Option<PathBuf>,
     /// The `broker.rack` of each broker.
     pub racks: BTreeMap<ServerId, String>,

@@ -1,5 +1,5 @@
-//! The configuration of each Apache Kafka server: listeners and cluster membership. The rest keeps
-//! its defaults.
+//! Generates each Apache Kafka server's listener and cluster membership settings. Other settings
+//! keep Kafka's defaults.
 
 use anyhow::Result;
 

@@ -45,12 +45,13 @@ pub struct Deployment {
     pub cluster_id: String,
     pub mode: Mode,
     pub secure: bool,
-    /// The number of controllers at the first start. It is also the default replication factor.
+    /// The deployment's initial number of controllers, also used as the default replication factor.
     pub controllers: usize,
     pub hosts: Vec<Host>,
     #[serde(default)]
     pub controller_hosts: Vec<String>,
-    /// The hosts that run a ZooKeeper server. They may exist in raft mode, for a switch.
+    /// The hosts that run a ZooKeeper server. A raft deployment may have some too, to prepare a
+    /// switch to ZooKeeper mode.
     #[serde(default)]
     pub ensemble_hosts: Vec<String>,
     /// A custom `zookeeper.connect`. Defaults to `ensemble_hosts` with the chroot `/janus`.

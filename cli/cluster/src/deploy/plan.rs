@@ -47,7 +47,7 @@ impl<'a> Plan<'a> {
         Ok(plan)
     }
 
-    /// Writes the files, and returns the hosts that have changes.
+    /// Writes the planned files, and returns the hosts whose files changed.
     pub(super) fn apply(&self) -> Result<Vec<String>> {
         for (path, text) in &self.writes {
             match text {
@@ -107,7 +107,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// Adds the shared settings that a server of this role reads.
+    /// Adds to `template` the settings in `cluster.properties` that apply to this server role.
     fn generate(&self, role: Role, template: &str) -> Result<PropertiesFile> {
         let mut file = PropertiesFile::parse(template)?;
         for key in self.shared.keys() {
@@ -210,7 +210,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Returns the shared settings, and the warnings about them.
+/// Reads `cluster.properties`, the settings for all servers. Also returns warnings about them.
 fn read_shared(path: &Path) -> Result<(PropertiesFile, Vec<String>)> {
     let text = read(path)?.unwrap_or_default();
     let (shared, name) = (parse(path, &text)?, path.display().to_string());

@@ -16,7 +16,8 @@ pub(super) trait Sample {
     async fn sample(&mut self) -> Result<Status>;
 }
 
-/// Takes a second sample if the first shows a dead leader that a controller is about to replace.
+/// Checks the cluster status, and checks again after a delay if a failed partition leader is about
+/// to be replaced.
 pub(super) async fn settled(cluster: &mut impl Sample) -> Result<Status> {
     let start = Instant::now();
     let status = cluster.sample().await?;

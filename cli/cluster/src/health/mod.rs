@@ -34,9 +34,9 @@ pub(crate) use quorum::missing_vote;
 pub enum Health {
     /// Every server that was checked runs, and every replica is in sync.
     Healthy,
-    /// Clients are served, with less redundancy.
+    /// The cluster serves all clients, but with reduced redundancy.
     Degraded,
-    /// Some requests of clients fail or wait. Also the verdict before anything was observed.
+    /// Some client requests fail or block. Also the default before the first health check.
     #[default]
     Failing,
 }
@@ -51,9 +51,9 @@ pub struct Reason {
     pub servers: Vec<i32>,
     /// What is wrong, in lower case and without a full stop: `broker 2 is down`.
     pub summary: String,
-    /// The cause, or the affected partitions.
+    /// The problem's cause, or the partitions that it affects.
     pub detail: Option<String>,
-    /// The consequence, or what to do.
+    /// The problem's consequence, or what the operator should do about it.
     pub advice: Option<String>,
 }
 
@@ -71,9 +71,9 @@ pub struct Unchecked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Subject {
-    /// All servers.
+    /// The cluster as a whole.
     Cluster,
-    /// The metadata store.
+    /// The metadata store: ZooKeeper or the raft log.
     Store,
     ZooKeeper,
     Controllers,

@@ -98,8 +98,8 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
     for (id, broker) in &mut brokers {
         let registration = registered.and_then(|it| it.get(id));
         let local = seen.local_server(ServerId::broker(*id));
-        // Prefer the brokers' listing, which has the listener that we use. The controller reports
-        // all listeners.
+        // Prefer the address that brokers report, which is for the listener we connect to. The
+        // controller's registration lists all listeners.
         let advertised = listed.and_then(|it| it.get(id)).or(registration);
         let address = local.map(|it| it.endpoint.clone()).or(advertised.map(BrokerView::address));
         let address = address.unwrap_or_default();

@@ -24,7 +24,7 @@ pub(super) struct Observation {
     /// The cluster ID, if the user gave it with the controllers' addresses. No broker is then
     /// needed to find the controllers.
     pub named_cluster_id: Option<String>,
-    /// The addresses that the user gave.
+    /// The bootstrap server addresses that the user gave.
     pub bootstrap: Vec<String>,
     pub brokers: Responses<()>,
     pub configured: BTreeMap<i32, Configured>,
@@ -119,7 +119,8 @@ pub(super) struct Configured {
 pub(super) enum Relayed {
     #[default]
     NotAsked,
-    /// The broker has no such API, or returned an error that says nothing about the controllers.
+    /// The broker does not support DescribeQuorum, or returned an error unrelated to the
+    /// controllers' state.
     Unsupported,
     Denied,
     /// DescribeQuorum timed out although the broker responds, so it reaches no active controller.
@@ -182,7 +183,8 @@ impl Observation {
             .or(self.listing.as_ref().and_then(|it| it.cluster_id.as_deref()))
     }
 
-    /// The quorum according to the controllers' own responses.
+    /// Combines the DescribeQuorum responses that came directly from controllers, not through a
+    /// broker.
     pub(super) fn direct(&self) -> Quorum {
         let mut quorum = Quorum::default();
         self.controllers.values().flatten().for_each(|reply| quorum.add(reply.clone()));

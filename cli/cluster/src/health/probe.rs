@@ -36,9 +36,9 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many brokers receive DescribeQuorum. Any one of them may be partitioned from the
 /// controllers.
 const RELAYS_MAX: usize = 3;
-/// How many servers one probe contacts.
+/// The maximum number of servers that one health check contacts.
 const SERVERS_MAX: usize = 1000;
-/// For how many topics `min.insync.replicas` is read.
+/// The maximum number of topics whose `min.insync.replicas` a health check reads.
 const TOPICS_MAX: usize = 1000;
 
 /// Checks one cluster, once or repeatedly.
@@ -60,7 +60,7 @@ enum Target {
 }
 
 impl LocalCluster {
-    /// The health of the cluster, whichever of its servers run.
+    /// Checks the local cluster's health. Works even if some or all servers are down.
     pub async fn status(&self) -> Result<Status> {
         Probe::local(self.clone()).status().await
     }
@@ -112,8 +112,8 @@ impl Probe {
         Self { response_timeout, ..self }
     }
 
-    /// Asks these controllers of a remote cluster even if no broker responds. That needs the
-    /// secret.
+    /// Makes the probe query these remote controllers even if no broker responds. Requires the
+    /// cluster secret.
     pub fn with_controllers(self, cluster_id: String, addresses: Vec<String>) -> Self {
         Self { controllers: Some((cluster_id, addresses)), ..self }
     }

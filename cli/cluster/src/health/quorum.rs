@@ -12,10 +12,10 @@ use crate::view::{ControllerView, QuorumView};
 
 const RAFT: &str = "raft";
 
-/// What is known about the controllers.
+/// The state of the controller quorum, as determined by one health check.
 #[derive(Debug)]
 pub(super) struct Controllers {
-    /// The most authoritative controller response.
+    /// The most authoritative of the controllers' DescribeQuorum responses.
     pub reply: Option<DescribeQuorumReply>,
     pub active: Option<ActiveController>,
     pub quorum: Option<QuorumStatus>,
@@ -31,7 +31,7 @@ pub(super) struct Controllers {
     pub missing_votes: BTreeMap<i32, String>,
 }
 
-/// The command that gives a running controller a vote, if it has none in a raft quorum.
+/// The command to suggest for making a running controller a raft voter, if it is not one.
 ///
 /// A voter is identified by its node ID and directory ID. `is_members_disk` checks that the
 /// directory IDs match.

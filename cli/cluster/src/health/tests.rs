@@ -1,4 +1,5 @@
-//! Tests the health model on simulated clusters, with each level of access.
+//! Tests the health check on simulated clusters, local and remote, with and without the cluster
+//! secret.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +83,7 @@ impl World {
         self.up(Role::Controller).first().copied().filter(|_| self.up(store).len() >= 2)
     }
 
-    /// The expected verdict.
+    /// The health that the check should report for this simulated cluster.
     fn health(&self) -> Health {
         match self.active().is_some() && self.up(Role::Broker).len() >= 2 {
             false => Health::Failing,

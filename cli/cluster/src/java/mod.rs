@@ -15,13 +15,15 @@ mod tests;
 
 /// The shell script that finds Java and ZooKeeper on a deployed host.
 pub(crate) const FIND_ZOOKEEPER: &str = include_str!("find-zookeeper.sh");
-/// The names and contents of the files that must be on the class path of [`ZooKeeper::Release`].
+/// The names and contents of the logging configuration files that must be on the class path of
+/// [`ZooKeeper::Release`].
 pub(crate) const LOGGING: [(&str, &str); 2] = [
     ("logback.xml", include_str!("logback.xml")),
     ("log4j.properties", include_str!("log4j.properties")),
 ];
 
-/// Usual locations, relative to the root directory. A final `*` matches any suffix.
+/// Common Java installation directories, relative to the root directory. A final `*` matches any
+/// suffix.
 const JAVA_HOMES: [&str; 4] = ["usr/lib/jvm/*", "usr/lib64/jvm/*", "usr/java/*", "opt/java/*"];
 const ZOOKEEPER_HOMES: [&str; 5] = [
     "opt/zookeeper*",
@@ -65,7 +67,8 @@ pub(crate) enum NotFound {
 /// A directory with ZooKeeper's jars.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ZooKeeper {
-    /// Debian's package. The directory is shared, and the jar's manifest names its dependencies.
+    /// Debian's ZooKeeper package. Its jar directory is shared with other packages, so the
+    /// ZooKeeper jar's manifest lists the dependencies.
     Package(PathBuf),
     /// A release of Apache ZooKeeper or Apache Kafka. All jars in the directory belong to it.
     Release(PathBuf),
@@ -109,7 +112,7 @@ impl ZooKeeper {
 /// A search location: its name in the error message, and its candidate directories.
 type Location = (String, Vec<PathBuf>);
 
-/// The environment and the file system that are searched.
+/// The environment variables and file system root in which to search for Java and ZooKeeper.
 pub(crate) struct Search {
     root: PathBuf,
     variables: Vec<(OsString, OsString)>,
@@ -120,7 +123,7 @@ impl Search {
         Self { root: "/".into(), variables: env::vars_os().collect() }
     }
 
-    /// The `java` program.
+    /// Finds the `java` executable.
     pub(crate) fn java(&self) -> Result<PathBuf, NotFound> {
         let in_home =
             |(name, homes): Location| (name, homes.iter().map(|it| it.join("bin")).collect());
@@ -130,7 +133,7 @@ impl Search {
             .map_err(NotFound::Java)
     }
 
-    /// ZooKeeper's jars. Those that come with Kafka are the last resort.
+    /// Finds ZooKeeper's jars, falling back to those bundled with Kafka.
     pub(crate) fn zookeeper(&self) -> Result<ZooKeeper, NotFound> {
         if let Some(home) = self.variable("ZOOKEEPER_HOME").map(Path::new) {
             let package =

@@ -1,4 +1,4 @@
-//! SCRAM users, ACLs, and whether ACLs hide anything from the console.
+//! Lists SCRAM users and ACLs, and checks whether ACLs limit what the console can describe.
 
 use kafka::ErrorCode;
 use kafka::messages::{
@@ -10,10 +10,10 @@ use serde::Serialize;
 use super::{Gap, Listing};
 use crate::observe::Observer;
 
-/// The name of a protocol code that is newer than this program.
+/// The name displayed for a protocol enum value that this release does not know.
 const UNKNOWN: &str = "Unknown";
 
-/// A user. Brokers never return salts or keys.
+/// A row of the SCRAM user list. It has no salts or keys, because brokers never return them.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct UserRow {
     name: String,

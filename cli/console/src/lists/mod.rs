@@ -22,14 +22,14 @@ use crate::observe::{Observer, now_ms};
 const ROWS_MAX: usize = 200;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The first rows that match a filter.
+/// A list for the web page: the rows that match the search filter, up to `ROWS_MAX`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Listing<T> {
     at_ms: u64,
     rows: Vec<T>,
     /// Rows that match the filter, including those beyond the limit.
     matched: usize,
-    /// Rows before filtering. `None`: nothing could be read.
+    /// The number of rows before filtering. `None` if the list could not be read.
     total: Option<usize>,
     gaps: Vec<Gap>,
 }
@@ -136,8 +136,8 @@ impl Observer {
     }
 }
 
-/// Asks all brokers at once for the `things` that they coordinate. `rows` returns the error code
-/// and the rows of a broker's response. `None`: no broker listed anything.
+/// Lists groups or transactions from all brokers concurrently. `rows` extracts the error code and
+/// the rows from a response. The list is `None` if no broker returned one.
 async fn from_all_brokers<R: Request, T>(
     links: &mut Links,
     things: &str,

@@ -20,7 +20,7 @@ const PARTITIONS_MAX: usize = 20;
 pub(crate) struct Transactions {
     #[serde(flatten)]
     listing: Listing<TransactionRow>,
-    /// Open transactions, before filtering.
+    /// The number of open transactions, before the search filter is applied.
     open: usize,
 }
 
@@ -30,7 +30,7 @@ struct TransactionRow {
     state: String,
     coordinator: i32,
     producer_id: i64,
-    /// This and the following fields are empty if the ID could not be described.
+    /// The producer epoch. Like the fields below, empty if DescribeTransactions failed for this ID.
     producer_epoch: Option<i16>,
     timeout_ms: Option<i32>,
     /// The start time of the open transaction.
@@ -114,7 +114,7 @@ impl Observer {
     }
 }
 
-/// Adds details to the rows that are shown, with one request to each coordinator.
+/// Fills in the displayed rows with one DescribeTransactions request per coordinator.
 async fn describe(links: &mut Links, listing: &mut Listing<TransactionRow>) {
     let calls = links.brokers.iter_mut().filter_map(|(id, link)| {
         let rows = listing.rows.iter().filter(|it| it.coordinator == *id);

@@ -1,4 +1,5 @@
-//! What blocks a handover between Apache Kafka and Janus, and what behaves differently afterwards.
+//! Finds the problems that block a migration between Apache Kafka and Janus, and the behavior
+//! changes to warn about.
 
 use std::path::Path;
 
@@ -20,7 +21,7 @@ pub(super) struct Findings {
     pub(super) warnings: Vec<String>,
 }
 
-/// The number of matching partitions and the first of them.
+/// Summarizes the matching partitions as "N partitions, such as X". `None` if there are none.
 fn partitions(image: &ClusterImage, matches: impl Fn(&Partition) -> bool) -> Option<String> {
     let mut found = image.partitions.values().filter(|it| matches(it));
     let first = found.next()?;
@@ -74,8 +75,8 @@ impl Findings {
         }
     }
 
-    /// Warns of the changes that clients and tools will see after the move to Janus. The cluster
-    /// does not know which of them are affected.
+    /// Warns of the changes that clients and tools will see after the move to Janus. The warnings
+    /// are generic, because the affected clients cannot be identified.
     pub(super) fn of_clients(&mut self, source: Source) {
         if source != Source::Kraft4 {
             self.warnings.push(

@@ -1,4 +1,4 @@
-//! `janus adopt`: takes over a Kafka cluster in place, and gives it back.
+//! `janus adopt`: migrates an Apache Kafka cluster to Janus in place, or rolls the migration back.
 
 mod findings;
 mod kraft;
@@ -28,7 +28,7 @@ use crate::{AlreadyReported, Usage};
 const UNPROTECTED: &str = "janus.zookeeper.allow.unprotected.credentials";
 const ZOOKEEPER_TIMEOUT_MS: u32 = 10_000;
 
-/// Take over an Apache Kafka cluster, or give it back
+/// Migrate an Apache Kafka cluster to Janus in place, or roll the migration back
 #[derive(Debug, Subcommand)]
 pub(crate) enum Adopt {
     Plan(Plan),
@@ -39,14 +39,14 @@ pub(crate) enum Adopt {
 
 /// Check whether Janus can replace the Kafka server on this machine; changes nothing
 ///
-/// The exit status is 1 if something blocks it.
+/// The exit status is 1 if a problem blocks the migration.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus adopt plan --config /etc/kafka/server.properties")]
 pub(crate) struct Plan {
     /// The Kafka server's configuration file
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Add or replace a setting of that file; an empty value removes it
+    /// Add or override a setting from the --config file; an empty value removes it
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
 }
@@ -66,10 +66,11 @@ pub(crate) struct Prepare {
     /// All controllers of the cluster, with IDs that no broker has; must be the same on all machines
     #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', required = true, value_parser = parse_voter)]
     controllers: Vec<(i32, String)>,
-    /// The one of them that runs on this machine, if any; from KRaft, the one that replaces this voter
+    /// ID of the controller in --controllers that runs on this machine, if any; when migrating from
+    /// KRaft, it replaces this machine's voter
     #[arg(long, value_name = "ID")]
     controller: Option<i32>,
-    /// Data directory of that controller
+    /// Data directory of the controller given by --controller
     #[arg(long, value_name = "DIR", default_value = "/var/lib/janus/controller")]
     controller_dir: PathBuf,
     /// Directory for broker.properties and controller.properties
@@ -79,18 +80,19 @@ pub(crate) struct Prepare {
 
 /// Give the stopped Janus server's directories back to Apache Kafka
 ///
-/// Names whatever Kafka could not read. The exit status is 1, and nothing is changed, if something blocks it.
-/// A cluster can return to KRaft only until its first Janus broker starts.
+/// Lists any data that Kafka could not read. If a problem blocks the rollback, nothing is changed
+/// and the exit status is 1. A cluster can return to KRaft only until its first Janus broker
+/// starts.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus adopt undo --config /etc/janus/broker.properties")]
 pub(crate) struct Undo {
-    /// The Janus broker's configuration file; to return to KRaft, the Kafka server's
+    /// Configuration file of the Janus broker or, when returning to KRaft, of the Kafka server
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// The ensemble and chroot [default: zookeeper.connect in that file]
+    /// ZooKeeper connection string [default: zookeeper.connect in the --config file]
     #[arg(long, value_name = "HOST:PORT,.../CHROOT")]
     zookeeper: Option<String>,
-    /// Only check, which also works while the cluster is running
+    /// Run the checks without changing anything; works while the cluster is running
     #[arg(long)]
     dry_run: bool,
 }
@@ -106,7 +108,8 @@ impl Adopt {
     }
 }
 
-/// The Kafka settings that `janus adopt` itself reads, so it resolves their provider variables.
+/// The Kafka settings that `janus adopt` reads. Config provider variables (`${...}`) are resolved
+/// only in these.
 const INTERPRETED_KEYS: [&str; 12] = [
     "broker.id",
     "controller.listener.names",
@@ -245,7 +248,8 @@ impl Plan {
             .map_err(|error| Usage::new(format!("{}: {error}", self.config.display())))?;
         properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));
         if is_kraft(&properties) {
-            // Resolve these lists too, because the controller listeners must be removed from them.
+            // Also resolve config provider variables in the listener lists, because the controller
+            // listeners must be removed from them.
             let lists = ["listeners", "advertised.listeners"];
             properties.extend(lists.iter().filter_map(|key| resolved.remove_entry(*key)));
         } else if !properties.contains_key("zookeeper.connect") {
@@ -301,7 +305,8 @@ impl Prepare {
         })
     }
 
-    /// Checks the new files against existing ones, and against Kafka's directories and ports.
+    /// Builds the Janus configuration files. Checks for conflicts with existing files, and with
+    /// Kafka's directories and ports.
     fn files(
         &self,
         broker: Option<String>,

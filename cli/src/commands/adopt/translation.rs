@@ -35,7 +35,7 @@ pub(super) enum Source {
 pub(super) struct Additions<'a> {
     pub(super) source: Source,
     pub(super) broker_id: i32,
-    /// Id and `HOST:PORT` of every controller.
+    /// The node ID and `HOST:PORT` of every Janus controller.
     pub(super) controllers: &'a [(i32, String)],
     pub(super) secret_file: &'a Path,
 }
@@ -50,7 +50,7 @@ pub(super) struct Translation {
     /// `controller.quorum.voters`, in raft mode.
     voters: Option<String>,
     inter_broker_listener: String,
-    /// The keys that Janus has no use for.
+    /// The Kafka config keys that are omitted because Janus does not use them.
     pub(super) dropped: Vec<String>,
 }
 
@@ -167,7 +167,7 @@ impl Translation {
         has_tls
     }
 
-    /// The entry for a listener in a list setting.
+    /// Finds the entry for `listener` in a list setting such as `listeners`.
     fn entry(&self, key: &str, listener: &str) -> Option<&str> {
         list(&self.all, key).into_iter().find(|it| listener_name(it) == listener)
     }
@@ -192,7 +192,8 @@ impl Translation {
         properties.retain(|key, _| {
             let is_of_broker_listener = key.starts_with("sasl.")
                 || key.starts_with("listener.name.") && !key.starts_with(&own_prefix);
-            // Also drop unknown keys, so that they are reported only once, for the broker.
+            // Also omit unknown keys from the controller's config, so that they are reported only
+            // once, for the broker.
             !is_of_broker_listener
                 && !BROKER_ONLY.contains(&&**key)
                 && (known_key(key).is_some() || is_provider_key(key))

@@ -1,4 +1,5 @@
-//! `janus adopt verify`: compares what clients see before and after a handover.
+//! `janus adopt verify`: compares what clients see before and after a migration between Kafka and
+//! Janus.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,20 +25,21 @@ use crate::{AlreadyReported, Usage};
 const DYNAMIC_SOURCES: [i8; 3] = [1, 2, 3];
 const DIFFERENCES_SHOWN: usize = 50;
 
-/// Record what clients see of a running cluster, or compare it with such a record
+/// Save a snapshot of a running cluster's client-visible state, or compare the cluster with one
 ///
-/// Compares topics, assignments, dynamic configuration, ACLs, users and quotas, and the checksum of the last recorded
-/// batch of each partition. Log ends and committed offsets may have advanced. The exit status is 1 if anything differs.
+/// Compares topics, assignments, dynamic configuration, ACLs, users and quotas, and the checksum of
+/// the last recorded batch of each partition. Log ends and committed offsets may have advanced. The
+/// exit status is 1 if anything differs.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  janus adopt verify --save before.json\n  janus adopt verify --against before.json"
 )]
 #[group(required = true, multiple = false)]
 pub(crate) struct Verify {
-    /// Write the record to this new file
+    /// Save a snapshot of the cluster to this new file
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
-    /// Compare with the record in this file
+    /// Compare the cluster with the snapshot in this file
     #[arg(long, value_name = "FILE")]
     against: Option<PathBuf>,
 }
@@ -94,7 +96,8 @@ impl Verify {
 }
 
 impl Snapshot {
-    /// Takes a snapshot of the cluster. With `before`, reads the same record batches as it did.
+    /// Takes a snapshot of the cluster. Given an earlier snapshot, `before`, rereads the batches
+    /// recorded in it so that their checksums can be compared.
     async fn take(client: &mut Client, before: Option<&Self>) -> Result<Self> {
         let mut snapshot = Self::default();
         let metadata = client.metadata(None).await?;

@@ -96,8 +96,8 @@ fn histories(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files.into_iter().flatten().filter(|it| it.is_file()).collect())
 }
 
-/// Verifies the histories at `path`. An unreadable file does not cause exit status 1, which is
-/// reserved for violations.
+/// Verifies the histories (logs of client operations) at `path`. An unreadable file does not cause
+/// exit status 1, which is reserved for violations.
 pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
     let paths = histories(path)
         .map_err(|error| Usage::new(format!("cannot read {}: {error}", path.display())))?;

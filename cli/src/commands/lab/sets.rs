@@ -1,5 +1,5 @@
-//! Runs sets of experiments: the standard suite, which compares the two modes, and campaigns, which
-//! look for bugs.
+//! Runs sets of experiments: the standard suite, which compares ZooKeeper mode with raft mode, and
+//! campaigns, which repeat faults many times to find bugs.
 
 use anyhow::{Context, Result};
 use lab::experiment::{BuiltIn, CAMPAIGNS, Experiment, Limits, SUITE, Timeouts};
@@ -11,7 +11,7 @@ use super::{Modes, Run, word};
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
-/// The suite's experiment that is also run with each system's default timeouts.
+/// The experiment that the standard suite runs a second time, with each system's default timeouts.
 const HANGS: &str = "leader-pause";
 const DELIVERED_REPEATS: u32 = 1;
 /// The number of rounds into which each fault campaign is split. Campaigns take turns, so that an
@@ -33,7 +33,7 @@ impl Run {
         let hangs = experiments.iter().find(|(it, _)| it.name == HANGS).cloned();
         let delivered = hangs.map(|(it, experiment)| {
             let timeouts = Timeouts::Default;
-            // Limit the repeats: with default timeouts, each fault lasts up to half a minute.
+            // Cap the number of repeats, because each fault lasts up to 30 s with default timeouts.
             let repeats = experiment.repeats.min(DELIVERED_REPEATS);
             // Drop the experiment's pass/fail limits, which assume shorter timeouts.
             let limits = Limits::default();

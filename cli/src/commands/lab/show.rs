@@ -11,8 +11,8 @@ use crate::Unknown;
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
-/// Runs a plan and prints its progress. Ctrl-C stops it gracefully. All runs of a command share
-/// `interrupts`, which keeps a signal that arrives between two of them.
+/// Runs an experiment and prints its progress. Ctrl-C stops it gracefully. Consecutive runs share
+/// `interrupts`, so that a signal between two runs is not lost.
 pub(super) async fn run(
     plan: &Plan,
     interrupts: &mut Interrupts,
@@ -79,7 +79,8 @@ pub(super) fn show(report: &Report, output: &Output) -> Result<()> {
     conclude(report.verdict, &report.runs)
 }
 
-/// Turns a verdict into the command's result, with the reasons from the runs that had this verdict.
+/// Converts the experiment's verdict into the command's result. An error lists the reasons from the
+/// runs with that verdict.
 pub(super) fn conclude<'a>(
     verdict: Judgement,
     runs: impl IntoIterator<Item = &'a Run>,

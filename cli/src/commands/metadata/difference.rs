@@ -22,11 +22,12 @@ use crate::output::Table;
 #[command(after_help = "Example:\n  janus metadata diff yesterday.json")]
 pub(crate) struct MetadataDiffCommand {
     before: PathBuf,
-    /// [default: the running cluster]
+    /// Metadata export to compare with [default: the running cluster]
     after: Option<PathBuf>,
 }
 
-/// An entity that differs. A side on which it does not exist is `null`.
+/// A metadata entity that differs between two snapshots. Its value is `null` in a snapshot that
+/// lacks it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Difference {
     kind: &'static str,
@@ -109,7 +110,7 @@ impl std::fmt::Display for Difference {
     }
 }
 
-/// The entity that a record is about.
+/// The kind and name of the entity, such as a topic, that a metadata record describes.
 fn subject(record: &Record) -> (&'static str, String) {
     match record {
         Record::Cluster(_) => ("cluster", String::new()),
@@ -150,7 +151,8 @@ fn value(record: &Record) -> Value {
         Record::ClientQuota(it) if it.values.is_empty() => Value::Null,
         Record::ClientQuota(it) => json!(it.values),
         Record::UserCredential(it) => it.credential.as_ref().map_or(Value::Null, |credential| {
-            // A hash with a per-process key reveals a change without helping to guess the password.
+            // Show passwords as hashes with a random per-process key, so that the diff reveals a
+            // change without helping to guess the password.
             static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
             let keys = format!("[hidden {:016x}]", KEY.hash_one(credential.encode()));
             json!({ "iterations": credential.iterations, "keys": keys })
@@ -165,7 +167,7 @@ fn value(record: &Record) -> Value {
     }
 }
 
-/// The image's current record for the same entity.
+/// Looks up the current record in `image` for the entity (such as a topic) that `record` changes.
 fn known(image: &ClusterImage, record: &Record) -> Option<Record> {
     let broker = |id| Some(Record::Broker((**image.brokers.get(id)?).clone()));
     let controller = |id| Some(Record::Controller((**image.controllers.get(id)?).clone()));

@@ -32,19 +32,20 @@ pub(crate) struct MetadataExportCommand {
 /// The first line of an export.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Header {
-    /// The format of the file: the `janus.version` of the cluster.
+    /// The export's format version, which is the cluster's `janus.version` feature level.
     janus_metadata: Level,
     pub(crate) cluster_id: String,
-    /// The metadata position of the export: controller epoch (generation, term) and offset.
+    /// The first part of the controller epoch (generation, term) at the time of the export. It
+    /// increases with every mode switch.
     generation: u32,
     term: u64,
     offset: u64,
-    /// The hash of the records that follow, which is the same in both modes.
+    /// The hash of the exported records. It is the same in ZooKeeper mode and raft mode.
     hash: String,
 }
 
 impl Header {
-    /// The metadata position of the export.
+    /// The controller epoch and metadata offset at which the export was taken.
     pub(crate) fn position(&self) -> Position {
         let epoch = ControllerEpoch { generation: self.generation, term: self.term };
         Position { epoch, offset: self.offset }
@@ -76,7 +77,7 @@ impl MetadataExportCommand {
     }
 }
 
-/// All records except those that describe the metadata store.
+/// The metadata records to export: all except those about the store (ZooKeeper or raft) itself.
 pub(super) fn records(image: &ClusterImage) -> impl Iterator<Item = Record> {
     let records = image.records().into_iter();
     records.filter(|record| !matches!(record, Record::Mode(_) | Record::Copied(_)))

@@ -18,7 +18,8 @@ use crate::commands::topics::wait_until_visible;
 use crate::commands::voters::{Controllers, submit};
 use client::words::plural;
 
-/// Create the topics, configuration, ACLs, users and quotas of an export in an empty cluster
+/// Import the topics, configuration, ACLs, users and quotas from a metadata export into an empty
+/// cluster
 #[derive(Debug, Args)]
 #[command(after_help = "An export has no topic data: the topics start out empty.\n\nExample:\n  \
                   janus metadata import cluster.json")]
@@ -42,7 +43,7 @@ impl MetadataImportCommand {
                 here.level()
             );
         }
-        // Accept the topics of an interrupted import, but no others.
+        // Require an empty cluster, except for topics that an interrupted import already created.
         let stranger = here
             .topics
             .values()

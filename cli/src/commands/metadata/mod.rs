@@ -37,7 +37,7 @@ impl Metadata {
     }
 }
 
-/// Streams the active controller's metadata after `known`.
+/// Streams metadata updates from the active controller, starting after the offset in `known`.
 async fn follow(controllers: &Controllers, known: Known) -> Result<Updates> {
     let mut client = controllers.connect_to_active().await?;
     let opened = Updates::open(&mut client, &controllers.cluster_id, known).await;

@@ -23,7 +23,7 @@ use crate::{AlreadyReported, Unknown};
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Check that every controller finds the same metadata in the store
+/// Check that every controller reads the same metadata from ZooKeeper or its raft log
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus metadata verify")]
 pub(crate) struct MetadataVerifyCommand {}

@@ -16,7 +16,7 @@ use cluster::Known;
 /// The backoff before looking for the next active controller.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Print every change as it happens, across failovers and mode switches
+/// Print every metadata change as it happens, across failovers and mode switches
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus metadata watch --max 10")]
 pub(crate) struct MetadataWatchCommand {

@@ -15,7 +15,7 @@ pub(crate) use kill_and_pause::{Kill, Pause, Resume};
 pub(crate) use logs::Logs;
 pub(crate) use start_and_stop::{Restart, Start, Stop};
 
-/// The servers to signal. `all` means those that are running.
+/// Resolves `target` to the servers to signal. The target `all` selects only running servers.
 async fn resolve(common: &Common, target: &Target) -> Result<(LocalCluster, Vec<ServerId>)> {
     let cluster = common.cluster_to_change()?;
     let mut ids = cluster.resolve(target).await?;

@@ -144,7 +144,7 @@ impl Describe {
                     it.state = State::UnderMinIsr;
                 }
                 // Show a partition as offline if its leader has lost the log, which is possible
-                // below `janus.version` 4.
+                // while the `janus.version` feature level is below 4.
                 let has_no_log = |id: &i32| lost.contains(&(*id, name.to_owned(), it.partition));
                 if let Some(leader) = it.leader.filter(has_no_log) {
                     it.state = State::Offline;

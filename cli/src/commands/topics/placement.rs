@@ -1,4 +1,4 @@
-//! `janus topics move` and `elect`: which brokers hold a topic, and which of them lead.
+//! `janus topics move` and `elect`: partition reassignment and preferred leader election.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -30,7 +30,8 @@ pub(crate) struct Move {
     /// across multiple partitions
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel"])]
     to: Vec<i32>,
-    /// Even out racks, the replicas of each topic, bytes and preferred leaders
+    /// Rebalance rack placement, each topic's replicas, disk usage and preferred leaders across the
+    /// brokers
     #[arg(long, conflicts_with = "to")]
     balance: bool,
     #[command(flatten)]
@@ -133,7 +134,7 @@ impl Move {
             client
                 .move_partitions(&moves, self.throttle.throttle, |it| show_progress(&progress, it))
                 .await?;
-            // The new replica order may have changed the preferred leaders.
+            // Elect preferred leaders, because the reassignment may have changed the replica order.
             client.elect_preferred_leaders(topics.as_deref()).await?;
             progress.finish_and_clear();
         }

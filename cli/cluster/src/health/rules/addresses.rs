@@ -1,4 +1,4 @@
-//! The rules for brokers whose id or address belongs to another broker.
+//! Health rules that detect a broker using another broker's ID or address.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Reports the progress of self-healing, or why it is waiting.
+//! Reports the progress of self-healing (automatic reassignment of a lost broker's replicas), or
+//! why it is waiting.
 
 use metadata::healing::{MAINTENANCE, Status};
 

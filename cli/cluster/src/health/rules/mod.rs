@@ -98,7 +98,8 @@ impl Rules<'_> {
         self.reasons.last_mut().expect("it was just added")
     }
 
-    /// Adds `broker 2 is down` or `brokers 2 and 3 are down`, unless there are no IDs.
+    /// Adds a finding such as `broker 2 is down` or `brokers 2 and 3 are down`. Does nothing for an
+    /// empty list of servers.
     fn add_servers(
         &mut self,
         severity: Health,

@@ -1,5 +1,5 @@
-//! Names the servers that disagree on a setting. These are notices, because every rolling change of
-//! a setting passes through a disagreement.
+//! Reports servers that have different values for a setting. This is only a notice, because values
+//! differ temporarily during every rolling config change.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,8 @@ impl Rules<'_> {
         }
     }
 
-    /// The running servers that [`Self::settings`] did not cover.
+    /// Lists the running servers whose settings could not be read, and so were not compared by
+    /// [`Self::settings`].
     pub(super) fn uncompared(&self) -> Vec<Unchecked> {
         let (status, seen) = (self.status, self.seen);
         let brokers = status.brokers.iter().filter(|it| {
