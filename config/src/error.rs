@@ -28,7 +28,7 @@ pub enum Origin {
     File(Arc<str>),
     /// The environment variable with this name.
     Environment(String),
-    /// `--override` with this text.
+    /// A command-line `--override`, with its argument.
     Override(String),
 }
 

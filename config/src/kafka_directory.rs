@@ -1,7 +1,7 @@
-//! Passes a log directory between Apache Kafka in ZooKeeper mode and Janus.
+//! Converts a log directory between Apache Kafka in ZooKeeper mode and Janus.
 //!
-//! Only `meta.properties` differs: Kafka reads version 0, and Janus version 1. Each side's file is kept beside the
-//! other's, so that a directory keeps its id.
+//! Only `meta.properties` differs: Kafka reads version 0, and Janus version 1. Both versions of the
+//! file are kept, so that the directory id survives a round trip.
 
 use std::fs;
 use std::io;

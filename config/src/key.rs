@@ -80,7 +80,7 @@ pub enum Check {
 pub enum Scope {
     Broker,
     Controller,
-    /// Brokers and controllers.
+    /// The key applies to both brokers and controllers.
     Both,
     Topic,
     Group,

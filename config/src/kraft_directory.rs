@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use crate::directory::{DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, lock, unreadable};
 
 const NOTICE: &str = "Janus has adopted this directory. `janus adopt undo` returns it to Kafka.\n";
-/// Precedes the Janus controller's directory in the placeholder file for Kafka's metadata log.
+/// The label before the Janus controller's directory path, in the placeholder file that replaces
+/// Kafka's metadata log.
 const CONTROLLER_PREFIX: &str = "Controller: ";
 
 /// The path of Kafka's metadata log, before or after [`adopt`] has renamed it.

@@ -10,7 +10,7 @@ use crate::key::{elements, parse_host_port};
 use crate::typed::List;
 use crate::{ConfigError, ConfigErrors, Setting, Settings, setting};
 
-/// The name under which `janus.metrics.listener` takes `listener.name.*` keys.
+/// The listener name to use in `listener.name.*` keys that configure `janus.metrics.listener`.
 pub const METRICS_LISTENER: &str = "METRICS";
 
 /// A listener's encryption and authentication, as in Kafka's `security.protocol`.

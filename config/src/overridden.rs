@@ -1,4 +1,4 @@
-//! Warnings about settings that are valid but not in force.
+//! Warnings about valid settings that have no effect, for example because others override them.
 
 use std::collections::BTreeSet;
 

@@ -20,7 +20,7 @@ pub enum PinError {
     Malformed { path: PathBuf, line: usize },
 }
 
-/// The pinned levels by feature name; none if there is no file.
+/// Reads the upper bounds on a new cluster's feature levels. Empty if the file does not exist.
 pub fn read(directory: &Path) -> Result<BTreeMap<String, i16>, PinError> {
     let path = directory.join(FILE);
     let text = match text::read(&path).map_err(io::Error::from) {
@@ -39,7 +39,8 @@ pub fn read(directory: &Path) -> Result<BTreeMap<String, i16>, PinError> {
         .collect()
 }
 
-/// Writes the file atomically and durably, unless nothing is pinned.
+/// Writes the upper bounds on a new cluster's feature levels atomically and durably, if any are
+/// set.
 pub fn write(directory: &Path, levels: &BTreeMap<String, i16>) -> Result<(), PinError> {
     if levels.is_empty() {
         return Ok(());

@@ -137,7 +137,7 @@ impl Loader {
         }
     }
 
-    /// Whether all of these keys are empty, and not because of an error that was already reported.
+    /// Whether all of these keys are empty. False if an error was already reported for one of them.
     fn names_nobody(&self, keys: &[&str]) -> bool {
         self.sound(keys)
             && keys.iter().all(|key| self.settings.text_by_name(key).is_none_or(str::is_empty))

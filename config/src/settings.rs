@@ -325,7 +325,7 @@ impl fmt::Debug for Settings {
     }
 }
 
-/// Keeps `..`, because the directory before it may be a symbolic link.
+/// Normalizes a path, but keeps `..`, because the directory before it may be a symbolic link.
 fn normalize_path(path: &str) -> PathBuf {
     let components = Path::new(path).components().filter(|it| *it != Component::CurDir);
     let normalized: PathBuf = components.collect();

@@ -3,17 +3,17 @@
 /// The source of a config value. Variants are in order of precedence, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
-    /// Set for this topic while the cluster runs.
+    /// A dynamic config of this topic.
     DynamicTopic,
-    /// Set for this broker while the cluster runs.
+    /// A dynamic config of this broker.
     DynamicBroker,
-    /// Set for all brokers while the cluster runs.
+    /// A dynamic cluster-wide default for all brokers.
     DynamicDefault,
     /// `--override key=value`.
     Override,
     /// A `KAFKA_*` environment variable.
     Environment,
-    /// The file, at a line counted from 1.
+    /// The properties file, with the 1-based line number.
     File { line: usize },
     /// The key's own default.
     Default,

@@ -66,15 +66,15 @@ impl<T: Value, const DYNAMIC: bool> Setting<T, DYNAMIC> {
 }
 
 impl<T: Value> DynamicSetting<T> {
-    /// Allows reading the key from any settings. It is for code that checks a configuration file,
-    /// or that applies dynamic values by itself.
+    /// Allows reading this dynamic key from the static settings. For code that validates a
+    /// configuration file, or that applies dynamic values itself.
     pub const fn allow_static(self) -> Setting<T> {
         Setting::unchecked(self.key)
     }
 }
 
 impl<const DYNAMIC: bool> Setting<i32, DYNAMIC> {
-    /// Reads an INT as a LONG.
+    /// Converts this INT setting to one whose value is read as an `i64`.
     pub const fn long(self) -> Setting<i64, DYNAMIC> {
         Setting::unchecked(self.key)
     }

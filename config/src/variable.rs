@@ -28,7 +28,8 @@ pub enum Variable {
     Key(String),
     /// The variable looks like a misspelled config key. The text is the warning to log.
     Misspelled(String),
-    /// A security setting that only the start scripts of container images translate.
+    /// A security variable that the start scripts of Kafka's container images translate to config
+    /// keys, but Janus does not.
     OfImage,
     /// The variable is not a Janus setting, and is ignored.
     Unrelated,

@@ -32,8 +32,8 @@ impl Redundancy {
         Self { members: controllers, remaining, required: 1 }
     }
 
-    /// Whether there are too few members to stop one even when all are in sync, so that waiting
-    /// does not help.
+    /// Whether stopping one replica or voter leaves too few even if all are in sync, so that
+    /// waiting does not help.
     pub fn is_lacking(&self) -> bool {
         self.members <= self.required
     }

@@ -14,8 +14,8 @@ use crate::{ClusterImage, DeletionCause, DeletionProof, Partition, Record, Uuid}
 /// affected logs as strays: on disk, but not served.
 pub const DELETION_PROOFS_MAX: usize = 10_000;
 
-/// Whether the records may have removed replicas. `Unchanged` saves a lookup per partition in a
-/// failover.
+/// Whether a command's records may have removed replicas from a partition. `Unchanged` skips that
+/// check, which saves a lookup per partition in a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignments {
     Unchanged,

@@ -26,11 +26,11 @@ impl ClusterImage {
             partitions,
             topics,
             deletion_proofs,
-            // Handled by `security_delta`.
+            // Skip ACLs, credentials and quotas here: `security_delta` produces their records.
             acls: _,
             credentials: _,
             quotas: _,
-            // Handled by `singletons`.
+            // Skip the cluster-wide values here: `singletons` produces their records.
             cluster_id: _,
             feature_levels: _,
             lineage: _,
@@ -38,7 +38,7 @@ impl ClusterImage {
             producer_ids: _,
             last_broker_epoch: _,
             copied: _,
-            // Derived from the other fields.
+            // These fields need no records, because they are derived from the others.
             topic_names: _,
             by_broker: _,
             leaderless: _,
@@ -69,11 +69,11 @@ impl ClusterImage {
             partitions,
             topics,
             deletion_proofs,
-            // Handled by `security_delta`.
+            // Skip ACLs, credentials and quotas here: `security_delta` produces their records.
             acls: _,
             credentials: _,
             quotas: _,
-            // Handled by `singletons`.
+            // Skip the cluster-wide values here: `singletons` produces their records.
             cluster_id: _,
             feature_levels: _,
             lineage: _,
@@ -81,7 +81,7 @@ impl ClusterImage {
             producer_ids: _,
             last_broker_epoch: _,
             copied: _,
-            // Derived from the other fields.
+            // These fields need no records, because they are derived from the others.
             topic_names: _,
             by_broker: _,
             leaderless: _,

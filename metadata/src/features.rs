@@ -239,7 +239,7 @@ impl FeatureLevels {
 pub struct Build {
     /// The Git commit that the server was built from.
     pub id: String,
-    /// The highest `janus.version` that it supports. Every build supports all lower levels.
+    /// The highest `janus.version` that this build supports. It supports all lower levels too.
     pub max_level: Level,
 }
 

@@ -47,8 +47,7 @@ pub struct ClusterImage {
     pub quotas: Quotas,
     /// Which store serves the metadata; `None` if the cluster has never switched modes.
     pub mode: Option<Arc<ModeRecord>>,
-    /// The position up to which this store has copied its source, if it is or was the target of a
-    /// mode switch.
+    /// The position up to which a mode switch has copied the old store's metadata into this store.
     pub copied: Option<Position>,
     /// Broker epochs up to this one must not be reused, nor those of registered brokers. `None`
     /// until a broker is unregistered or the metadata is recovered.
@@ -251,7 +250,7 @@ impl ClusterImage {
     /// The connections per second that an address may open, if a quota limits them.
     pub fn connection_creation_rate(&self, ip: IpAddr) -> Option<f64> {
         let default = QuotaEntity::Ip(None);
-        // An IPv6 address has several spellings, so the names are parsed.
+        // Compare parsed addresses instead of strings: an IPv6 address has several spellings.
         let own = self.quotas.range(default.clone()..).find(|(entity, _)| {
             matches!(entity, QuotaEntity::Ip(Some(name)) if name.parse() == Ok(ip.to_canonical()))
         });

@@ -17,7 +17,7 @@ use crate::codec::{self, DecodeError};
 use crate::features::INITIAL;
 use crate::{BrokerId, BrokerIds, ClusterImage, Partition, ReplicaState};
 
-/// The logs of one broker process.
+/// A broker's report of the state and end offset of each of its partition logs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LogReport {
     pub broker_epoch: i64,
@@ -180,7 +180,8 @@ impl ClusterImage {
         self.needing_log_reports().filter(|(_, it)| it.awaits_log_ends())
     }
 
-    /// The partitions that need log reports, with their topic ids.
+    /// The partitions that cannot elect a leader until their replicas report their log ends, with
+    /// their topic ids.
     pub fn needing_log_reports(&self) -> impl Iterator<Item = (Uuid, &Arc<Partition>)> {
         self.leaderless.iter().filter_map(|id| {
             let partition = self.partitions.get(id).filter(|it| it.needs_log_reports())?;

@@ -48,8 +48,8 @@ pub struct RemovedReplica {
 }
 
 impl RemovedReplica {
-    /// The `leader_epoch` value that forbids a removed replica to delete a non-empty log. Only
-    /// records from before the removal's epoch may be deleted, and none precede epoch 0.
+    /// A special `leader_epoch` that makes a removed replica keep a non-empty log. A broker may
+    /// delete only records from before the removal's leader epoch, and no record precedes epoch 0.
     pub const KEEP_RECORDS: i32 = 0;
     /// [`ReplicaStates::unreconciled`] is serialized as extra entries in the list of removed
     /// replicas. This `leader_epoch` value marks those entries.

@@ -56,8 +56,8 @@ pub enum Record {
     /// that the epoch of that broker is never reused. A recovery raises it. Registrations do not
     /// update it, so registered brokers may have higher epochs.
     LastBrokerEpoch(i64),
-    /// In the target store of a mode switch: the position up to which it has copied its source. The
-    /// fingerprint excludes it.
+    /// The position up to which a mode switch has copied the old store's metadata into this store.
+    /// The image's checksum (fingerprint) excludes it.
     Copied(Position),
     /// The finalized feature levels. Precedes every record that needs them.
     FeatureLevels(FeatureLevels),
@@ -86,7 +86,8 @@ pub struct Broker {
     /// Increases with every registration of a new incarnation. Requests with an earlier epoch are
     /// rejected.
     pub epoch: i64,
-    /// Chosen by the broker process at its start. The same incarnation keeps its epoch.
+    /// A random id that the broker generates at startup. Registering again with the same id keeps
+    /// the broker epoch.
     pub incarnation: Uuid,
     pub listeners: Vec<Listener>,
     pub rack: Option<String>,
@@ -111,7 +112,7 @@ pub struct Listener {
 pub struct Controller {
     pub id: ControllerId,
     pub incarnation: Uuid,
-    /// host:port of its gRPC services.
+    /// The `host:port` of the controller's gRPC services.
     pub endpoint: String,
     pub directory_id: Uuid,
 }
@@ -202,7 +203,7 @@ pub struct Feature {
 /// log data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletionProof {
-    /// The proof's sequence number. Proofs with the lowest numbers are dropped first.
+    /// The sequence number of this `DeletionProof`. The metadata evicts the lowest numbers first.
     pub sequence: u64,
     pub topic_id: Uuid,
     pub cause: DeletionCause,

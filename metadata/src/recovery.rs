@@ -38,7 +38,8 @@ const CLOCK_MS_MAX: u128 = 8_000_000_000_000;
 /// A command that the active controller executes while the cluster recovers from lost metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Step {
-    /// Elects leaders for those of the partitions (topic id, index) whose replicas have reported.
+    /// Elects leaders for these partitions (topic id, index) if their replicas have reported their
+    /// log ends.
     Elect {
         partitions: BTreeSet<(Uuid, i32)>,
         reports: LogReports,
@@ -179,7 +180,7 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
             } else {
                 it.without_isr()
             };
-            // Keep only the entries that stop a broker from deleting a log. The rest may be
+            // Keep only the replica states that stop a broker from deleting a log. The rest may be
             // outdated, and brokers report their offline and read-only replicas again.
             let removed = it.states.removed.iter().copied();
             let states = ReplicaStates {
@@ -197,8 +198,8 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
                 ..it
             })
         }
-        // Drop proofs of reassignment: the replica may have moved back to its broker since the
-        // metadata was copied, and its log must then not be deleted.
+        // Drop the records that let a broker delete a reassigned replica's log: the replica may
+        // have moved back to that broker since the metadata was copied.
         Record::DeletionProof(it) if matches!(it.cause, DeletionCause::Reassigned { .. }) => {
             return None;
         }

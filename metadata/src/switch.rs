@@ -18,10 +18,11 @@ use uuid::Uuid;
 
 use crate::{CommitError, ControllerEpoch, ControllerId, Position, Record};
 
-/// The generation of a cluster that never switched. Its store may hold no [`ModeRecord`] at all.
+/// The store generation of a cluster that has never switched between ZooKeeper and raft. Such a
+/// store may have no [`ModeRecord`].
 pub const FIRST_GENERATION: u32 = 1;
 
-/// Identifies a store.
+/// Identifies a metadata store: a ZooKeeper ensemble or a raft quorum.
 ///
 /// It is a trait because the model checker in `tests/switch-model` uses smaller identifiers.
 pub trait StoreId: Clone {
@@ -58,7 +59,7 @@ pub enum Store {
         voters: Vec<InitialVoter>,
     },
     ZooKeeper {
-        /// host:port,... and an optional chroot.
+        /// The ZooKeeper connect string: `host:port,...` and an optional chroot.
         connect: String,
     },
 }
@@ -67,7 +68,7 @@ pub enum Store {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialVoter {
     pub id: ControllerId,
-    /// host:port of its gRPC services.
+    /// The `host:port` of the voter's gRPC services.
     pub endpoint: String,
 }
 
@@ -100,8 +101,8 @@ impl StoreId for Store {
     }
 }
 
-/// The durable record that determines which store serves. After a switch, the old store keeps the
-/// record that names its successor.
+/// The durable record of which metadata store (ZooKeeper ensemble or raft quorum) is in use. After
+/// a mode switch, the old store's record names the new store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeRecord<S = Store> {
     /// The generation of the serving store. It increases with every mode switch or recovery.
@@ -179,8 +180,8 @@ impl<S: StoreId> Hint<S> {
                 Some(target) if mode.serves.is(target) => {
                     at(mode.generation, target, mode.next.as_ref())
                 }
-                // This controller is a switch behind: the cluster moved to `target`, and then on to
-                // `mode.serves`. Follow it one store at a time.
+                // This controller missed a mode switch: the cluster moved to `target`, and then on
+                // to `mode.serves`. Advance to `target` first.
                 Some(target) => at(mode.generation - 1, target, Some(&mode.serves)),
                 None => self.clone(),
             },

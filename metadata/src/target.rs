@@ -19,7 +19,7 @@ pub struct Contents {
     pub live_brokers: BTreeSet<BrokerId>,
 }
 
-/// Why a store must not be overwritten.
+/// Why a mode switch must not overwrite the metadata in its target store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
     #[error(

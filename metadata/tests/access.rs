@@ -1,4 +1,4 @@
-//! ACLs, credentials and quotas in images and decisions.
+//! Tests how the metadata image and controller commands handle ACLs, credentials and quotas.
 
 #[path = "support/access.rs"]
 mod arbitrary;

@@ -247,7 +247,7 @@ impl Runner {
         })
     }
 
-    /// The commands about the logs of an existing partition.
+    /// Handles the test script commands that concern the replica logs of an existing partition.
     fn about_logs(
         &self,
         name: &str,

@@ -1,4 +1,4 @@
-//! When the replicas of a lost broker move, and where to.
+//! Tests when the controller reassigns a lost broker's replicas, and to which brokers.
 
 use std::time::Duration;
 

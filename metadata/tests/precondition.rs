@@ -1,4 +1,4 @@
-//! Which brokers may be unregistered.
+//! Tests which brokers may be unregistered without making a partition unavailable.
 
 use metadata::contract::{broker, partition};
 use metadata::control::check_disruption;

@@ -25,7 +25,7 @@ pub use self::security::Security;
 pub struct ServerArguments {
     /// Configuration file in Kafka's server.properties format
     file: PathBuf,
-    /// Override a property of the file or the environment
+    /// Set a config key, overriding the configuration file and environment variables
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! The settings as one listener or mechanism sees them, with errors that point to where they were set.
+//! The effective settings of one listener or SASL mechanism. Errors say where a key was set.
 
 use std::fmt::Display;
 
@@ -52,8 +52,8 @@ impl<'a> Scope<'a> {
         if listener.security_protocol.has_sasl() { scope.own_client_auth() } else { scope }
     }
 
-    /// Ignores an unprefixed `ssl.client.auth`, which is only for SSL listeners (KIP-684), and
-    /// the rules for their principals.
+    /// Drops `ssl.principal.mapping.rules` and an unprefixed `ssl.client.auth`, because they apply
+    /// only to Kafka listeners with the SSL security protocol (KIP-684).
     pub(crate) fn own_client_auth(mut self) -> Self {
         self.properties.remove("ssl.principal.mapping.rules");
         if self.settings.listener_override(self.listener, "ssl.client.auth").is_none() {

@@ -15,7 +15,8 @@ pub enum Encoding {
 /// How many bytes [`detect`] looks at.
 pub(crate) const PREFIX_BYTES: usize = 4;
 
-/// The kind of UTF-16 that the first bytes show, if any, or the name of an unsupported format.
+/// Detects UTF-16 and its byte order from a file's first bytes. Fails with the format's name if
+/// they show an unsupported format.
 pub(crate) fn detect(start: &[u8]) -> Result<Option<Encoding>, &'static str> {
     let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
     match start {

@@ -18,7 +18,7 @@ use crate::brokers::{Availability, Brokers};
 pub enum Shortage {
     /// The replication factor exceeds the number of brokers that are not excluded.
     TooFewBrokers { usable: usize },
-    /// No broker could be the leader.
+    /// Every usable broker is fenced, so a new partition would have no leader.
     AllFenced,
 }
 

@@ -169,7 +169,8 @@ mod tests {
         let (listener, address) = listen().await;
         let watching = tokio::spawn(async move { until_ended(&address).await });
         let (first, _) = listener.accept().await.unwrap();
-        // A broken connection proves nothing while the port is still open.
+        // Close the connection but keep listening: the probe must not report that the process
+        // exited.
         drop(first);
         let (second, _) = listener.accept().await.unwrap();
         assert!(!watching.is_finished());

@@ -76,7 +76,7 @@ impl AddressTracker {
         (endpoint != stored).then_some((key, Member { endpoint }))
     }
 
-    /// The addresses to try, the best one first.
+    /// The addresses at which a quorum member may be reachable, in order of preference.
     fn candidates(&self, members: &Membership, key: NodeKey, stored: &str) -> Vec<String> {
         let is_me = key == self.links.identity.key;
         let announced =

@@ -17,7 +17,7 @@ use crate::types::NodeKey;
 pub struct Voter {
     /// The controller's `node.id`.
     pub id: ControllerId,
-    /// `host:port` of its gRPC services.
+    /// The `host:port` of the voter's gRPC services.
     pub endpoint: String,
     /// The voter's directory id. `None` accepts the id that the controller reports.
     pub directory_id: Option<Uuid>,

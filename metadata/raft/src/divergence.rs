@@ -14,7 +14,7 @@ use crate::types::{LogId, Raft, Vote};
 /// Detects that the raft leader's log has diverged from this voter's committed entries.
 pub(crate) struct DivergenceCheck {
     raft: Raft,
-    /// The term of the latest leader that was rejected, and the first evidence against it.
+    /// The term of the last rejected leader, and the first conflict found with its log.
     rejected: Mutex<Option<(u64, Conflict)>>,
 }
 

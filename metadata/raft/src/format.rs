@@ -150,7 +150,7 @@ impl From<SnapshotMeta> for types::SnapshotMeta {
     }
 }
 
-/// A required field that is encoded as an `Option`.
+/// Serializes a required field as `Some(value)`, because the stored format has an `Option` there.
 mod always_some {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};

@@ -79,8 +79,8 @@ impl State {
     }
 }
 
-/// The state behind a lock that is held only briefly. Changes are made on a clone, which shares
-/// almost all data with the original.
+/// The state machine's state, behind a lock that is held only briefly. Changes are made on a clone,
+/// which shares almost all data with the original.
 #[derive(Clone, Default)]
 pub(crate) struct SharedState {
     state: Arc<Mutex<State>>,

@@ -100,7 +100,7 @@ impl Links {
         self.addresses.contains_key(&id)
     }
 
-    /// The current address of a member that the membership lists at `stored`.
+    /// The address currently used for a member. `stored` is its address in the raft membership.
     pub(crate) fn route(&self, key: NodeKey, stored: &str) -> String {
         self.routes.get(key).unwrap_or_else(|| self.address(key.id, stored).to_owned())
     }
@@ -210,7 +210,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 /// The client of one peer, used by one of openraft's tasks.
 pub(crate) struct Peer {
     target: NodeKey,
-    /// The address in the membership when this client was created.
+    /// The peer's address in the raft membership when this client was created.
     stored: String,
     links: Arc<Links>,
 }

@@ -58,7 +58,7 @@ impl Routes {
         }
     }
 
-    /// Returns for how long all calls to the member have failed.
+    /// Records a failed call to a member, and returns how long calls to it have been failing.
     pub(crate) fn record_failure(&self, key: NodeKey) -> Duration {
         self.lock().entry(key).or_default().failing_since.get_or_insert_with(Instant::now).elapsed()
     }

@@ -284,7 +284,7 @@ impl Service for RaftService {
     }
 }
 
-/// Decodes an append request, and checks that it agrees with the committed entries.
+/// Decodes an AppendEntries request, and rejects it if it contradicts this voter's committed log.
 fn decode_append(
     frame: &RaftFrame,
     divergence: &DivergenceCheck,

@@ -148,7 +148,7 @@ pub(crate) fn write(directory: &Path, state: &State) -> io::Result<SnapshotFile>
     let path = directory.join(format!("{PREFIX}{index:020}.built{TEMPORARY}"));
     let written = write_to(&path, state).and_then(|()| SnapshotFile::open(path.clone()));
     written.and_then(|file| file.finalize(directory, index)).inspect_err(|_| {
-        // Free the space, which the log may need.
+        // Delete the partial snapshot, because the raft log may need the disk space.
         let _ = fs::remove_file(&path);
     })
 }

@@ -140,8 +140,8 @@ impl RaftStore {
         let raft = Raft::new(key, Arc::new(openraft), Peers(links.clone()), log, machine)
             .await
             .map_err(|error| OpenError::Io(std::io::Error::other(error)))?;
-        // Wait for the metrics: openraft publishes the state it read from disk before it handles
-        // any request.
+        // Send a no-op request to wait until openraft's metrics show the state on disk. openraft
+        // publishes that state before it handles any request.
         raft.with_raft_state(|_| ()).await.map_err(std::io::Error::other)?;
         let failover = Failover::new(raft.clone(), links.clone(), config.fast_failover);
 

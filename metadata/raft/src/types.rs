@@ -58,7 +58,7 @@ impl fmt::Display for NodeKey {
 /// The data that the membership stores for a controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {
-    /// `host:port` of its gRPC services.
+    /// The `host:port` of the controller's gRPC services.
     pub endpoint: String,
 }
 
@@ -83,7 +83,7 @@ impl fmt::Display for Batch {
     }
 }
 
-/// The result of applying an entry.
+/// The result of applying a raft log entry to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Applied {
     Done,

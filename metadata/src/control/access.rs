@@ -73,7 +73,7 @@ fn change_acls(
     records
 }
 
-/// The size of an entry in a znode.
+/// The size in bytes of an ACL entry as JSON in a znode.
 fn json_bytes(entry: &AclEntry) -> usize {
     const SYNTAX: &str = r#"{"principal":"","permissionType":"","operation":"","host":""},"#;
     let texts =

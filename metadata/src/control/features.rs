@@ -182,8 +182,9 @@ pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(
     }
 }
 
-/// Rejects an outcome that has a record above the finalized level, which some server may be unable
-/// to read. Replaces an error that is too new for the sender to decode.
+/// Rejects a command's outcome if one of its records needs a `janus.version` above the finalized
+/// one, because some server may be unable to read it. Also replaces an error that is too new for
+/// the command's sender to decode.
 pub fn confine(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome {
     let mut records = outcome.map_err(|error| match error.level() > sender {
         true => ControlError::InvalidRequest(error.to_string()),

@@ -44,8 +44,8 @@ use crate::{
     ReplicaState, TopicPartition, UserCredential,
 };
 
-/// The [`ControlError::PolicyViolation`] for `delete.topic.enable=false`. Brokers of earlier releases
-/// could not decode a new variant.
+/// The message of the [`ControlError::PolicyViolation`] for `delete.topic.enable=false`. It has no
+/// error variant of its own, because brokers of earlier releases could not decode one.
 pub const DELETION_DISABLED: &str = "Topic deletion is disabled.";
 
 /// A request to the controller to change the metadata. Commands are sent over gRPC, so variants are

@@ -57,8 +57,8 @@ pub(super) fn update(
     for &broker in before.replicas.iter().filter(|id| !is_replica(id)) {
         let leader_epoch = match is_unreconciled(&broker) {
             true => RemovedReplica::KEEP_RECORDS,
-            // Do not list an active broker in `removed`. It reads the removal's `DeletionProof` at
-            // once, before newer proofs evict it from the metadata.
+            // Do not record the removal in the partition if the broker is active. That broker reads
+            // the `DeletionProof`, which lets it delete the log, before the proof is evicted.
             false if state.image.is_active(broker) => continue,
             false => after.leader_epoch,
         };

@@ -1,4 +1,4 @@
-//! The inputs of a decision: the image and the controller's static configuration.
+//! The inputs for handling a command: the metadata image and the controller's static configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ impl Default for Defaults {
     }
 }
 
-/// The image and the defaults that a decision reads.
+/// The metadata image and the config defaults against which the controller evaluates a command.
 #[derive(Clone, Copy)]
 pub(super) struct State<'a> {
     pub(super) defaults: &'a Defaults,

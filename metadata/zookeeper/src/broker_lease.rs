@@ -32,7 +32,7 @@ pub struct BrokerLeaseConfig {
     /// Overrides server addresses in `connect`, to route connections through a proxy.
     pub server_address_map: BTreeMap<String, String>,
     pub security: Security,
-    /// The requested timeout. The ensemble may negotiate a different one.
+    /// The requested ZooKeeper session timeout. The ensemble may negotiate a different one.
     pub session_timeout_ms: u32,
     pub broker_id: BrokerId,
     /// The listeners that the broker registered with the controller.
@@ -70,7 +70,7 @@ impl BrokerLease {
         self.renewals.clone()
     }
 
-    /// Deletes the znode.
+    /// Releases the lease by deleting the broker's ephemeral znode.
     pub async fn release(self) {
         let (done, deleted) = oneshot::channel();
         let released = async {

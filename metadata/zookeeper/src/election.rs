@@ -156,7 +156,8 @@ impl Election {
                         session.client.session_id()
                     );
                     record(Event::ZookeeperSessionEnded);
-                    // Back off if the session ended immediately: the next one would too.
+                    // Back off if the session ended immediately, because the next one would
+                    // probably end as fast.
                     if began.elapsed() < RECONNECT_PAUSE {
                         sleep(RECONNECT_PAUSE).await;
                     }
@@ -436,10 +437,10 @@ impl Election {
     async fn left(&self, client: &Client) -> Result<Option<u32>, Error> {
         drop(self.read_mode(client).await?);
         let mode = self.state.mode().borrow().clone();
-        // The caller blocks ZooKeeper elections if this returns a generation. During a switch back
-        // to ZooKeeper, let only the leader do so, or a standby's shutdown would depose the leader
-        // while it copies the metadata. If the switch is cancelled, the leader blocks elections
-        // when it closes its own store.
+        // During a switch back to ZooKeeper, let only the leader block ZooKeeper elections (which
+        // the caller does if this returns a generation). Otherwise a standby's shutdown would
+        // depose the leader while it copies the metadata. If the switch is cancelled, the leader
+        // blocks elections when it closes its own store.
         let may_mark = |mode: &ModeRecord| mode.next.is_none() || self.state.term().is_some();
         let left = mode.filter(|mode| matches!(mode.serves, Store::Raft { .. }) && may_mark(mode));
         Ok(left.map(|mode| mode.generation))

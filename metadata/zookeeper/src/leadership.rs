@@ -35,7 +35,7 @@ struct State {
     /// The leadership last read from `/controller` and `/controller_epoch`.
     seen: Leadership,
     lease_valid: bool,
-    /// How many times the lease has expired.
+    /// How many times the ZooKeeper session lease has expired.
     lapses: u64,
     conflict: Option<Conflict>,
     session: Option<(Client, Duration)>,
@@ -89,7 +89,7 @@ impl ElectionState {
         self.mode.send_if_modified(|known| std::mem::replace(known, mode.clone()) != mode);
     }
 
-    /// The highest epoch seen so far.
+    /// The highest controller epoch seen so far.
     pub(crate) fn epoch(&self) -> ControllerEpoch {
         self.lock().seen.epoch
     }
@@ -158,7 +158,7 @@ impl ElectionState {
         });
     }
 
-    /// How many times the lease has expired so far.
+    /// How many times the ZooKeeper session lease has expired so far.
     pub(crate) fn lapses(&self) -> u64 {
         self.lock().lapses
     }

@@ -98,12 +98,12 @@ impl Tree {
     }
 }
 
-/// The ensemble as one store sees it.
+/// This controller's view of the ZooKeeper ensemble and of the live controllers.
 #[derive(Clone, Debug)]
 pub struct EnsembleView {
-    /// `host:port,...` and the chroot, as configured.
+    /// The configured ZooKeeper connect string: `host:port,...` and the chroot.
     pub connect: String,
-    /// Whether the lease is valid, which means that the ensemble has responded recently.
+    /// Whether the session lease is valid, which means that ZooKeeper has responded recently.
     pub connected: bool,
     /// The negotiated session timeout. `None` if there is no session.
     pub session_timeout: Option<Duration>,
@@ -118,7 +118,7 @@ pub struct EnsembleView {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub id: ControllerId,
-    /// host:port of its gRPC services.
+    /// The `host:port` of the controller's gRPC services.
     pub endpoint: String,
 }
 

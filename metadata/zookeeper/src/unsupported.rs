@@ -40,7 +40,8 @@ const ENTRIES: [(Kind, &str, usize); 4] = [
 const MARKERS: [(Kind, &str); 2] =
     [(REASSIGNMENTS, "/admin/reassign_partitions"), (MIGRATION, "/migration")];
 
-/// Rejects a tree that Kafka is running on, or that has unsupported metadata which is not ignored.
+/// Fails if Apache Kafka is running on these znodes, or if they hold unsupported metadata that
+/// `janus.zookeeper.ignored.metadata` does not list.
 pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(), SessionError> {
     if let Some(path) = kafka_session(client).await? {
         return Err(OpenError::KafkaRunning { connect: config.connect.clone(), path }.into());

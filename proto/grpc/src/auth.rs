@@ -96,7 +96,8 @@ impl Credentials {
         Self { tls, ..self }
     }
 
-    /// The token for the inter-broker listener. Without a secret it only names the bearer.
+    /// The token for the inter-broker listener. Without a cluster secret it is unsigned, and has
+    /// only the role and node id.
     pub fn token_text(&self, role: Role, node_id: i32) -> String {
         self.token().unwrap_or_else(|| format!("{}:{node_id}:", role.as_str()))
     }

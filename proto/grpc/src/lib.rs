@@ -1,8 +1,7 @@
-//! The gRPC services between brokers, controllers and tools, generated from `proto/*.proto`, and how
-//! a client reaches them.
+//! The gRPC services between brokers, controllers and tools, generated from `proto/*.proto`.
 //!
-//! Metadata crosses as bytes: its encoding belongs to the crate `metadata`. Read `auth` for how
-//! servers of one cluster prove themselves to each other, `client` for how to connect.
+//! Metadata is sent as opaque bytes, encoded by the crate `metadata`. `auth` authenticates the
+//! servers of a cluster to each other, and `client` connects to a controller.
 
 pub mod auth;
 pub mod client;

@@ -144,7 +144,7 @@ impl ApiKey {
         matches!(self, Self::JanusStrays | Self::JanusEvents)
     }
 
-    /// The number on the wire.
+    /// The numeric API key, as sent in request headers.
     pub const fn code(self) -> i16 {
         self as i16
     }

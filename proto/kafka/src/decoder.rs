@@ -1,10 +1,9 @@
 //! Reads Kafka's wire types from one received frame.
 //!
-//! A frame comes from anybody who can open a connection, so every length in it is a claim. A length
-//! is believed only as far as bytes remain, and one budget covers everything that a frame may make
-//! us allocate: many wire types shrink to one byte (an empty string) while their Rust values do
-//! not, so the bytes alone would bound memory only at some thirty times the size of the frame.
-//! Strings and byte fields are slices of the frame and cost nothing.
+//! Frames are untrusted, so every length is checked against the remaining bytes, and all
+//! allocations for a frame share one budget. Without the budget, memory use could reach about 30
+//! times the frame size, because a one-byte value such as an empty string is much larger in memory.
+//! Strings and byte fields are slices of the frame, and allocate nothing.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -54,7 +53,7 @@ pub enum DecodeReason {
     TaggedFieldSize {
         /// The tag of the field.
         tag: u32,
-        /// Bytes that its value did not use.
+        /// The number of bytes left unread in the tagged field.
         left: usize,
     },
     /// Decoding would allocate more memory than is allowed for a frame of this size.
@@ -63,7 +62,7 @@ pub enum DecodeReason {
     /// The frame exceeds the limit of [`Decoder::with_element_limit`].
     #[error("message has more than {0} elements")]
     TooManyElements(usize),
-    /// The body of an extension API is not the expected document.
+    /// The body of a Janus-specific API is not the expected JSON document.
     #[error("invalid JSON body")]
     InvalidJson,
     /// The message is not known in this version.
@@ -80,9 +79,9 @@ pub enum DecodeReason {
     /// The response's correlation id does not match the request's.
     #[error("response has correlation id {found}, expected {expected}")]
     CorrelationId {
-        /// The id of the request.
+        /// The correlation id of the request.
         expected: i32,
-        /// The id in the response.
+        /// The correlation id in the response.
         found: i32,
     },
 }
@@ -109,7 +108,7 @@ pub struct Tag {
 type Result<T> = std::result::Result<T, DecodeError>;
 
 impl Decoder {
-    /// Starts at the first byte of a frame, which is given without its length prefix.
+    /// Creates a decoder for `frame`, which excludes the length prefix.
     pub fn new(frame: Bytes) -> Self {
         Self::with_element_limit(frame, usize::MAX)
     }

@@ -1,7 +1,7 @@
 //! Writes Kafka's wire types into a frame of several buffers.
 //!
-//! Everything but large record sets goes into one growing buffer. A large record set is remembered
-//! by the place where it belongs, so that the socket gets the log's own bytes without a copy.
+//! Everything except large record sets goes into one growing buffer. For a large record set, the
+//! encoder keeps a reference and its position, so that it reaches the socket without a copy.
 
 use bytes::{Bytes, BytesMut};
 use uuid::Uuid;
@@ -279,7 +279,7 @@ impl Encoder {
         self.head.len()
     }
 
-    /// Puts the size in front of the value of a tagged field that began at `start`.
+    /// Ends a tagged field by inserting its size before its value, which begins at `start`.
     pub fn end_tag(&mut self, start: usize) {
         let size = self.head.len() - start;
         let (bytes, length) = varint_bytes(size as u64);

@@ -1,7 +1,5 @@
-//! Every error code of the protocol.
-//!
-//! A code is what a client reacts to, and its `retriable` flag says how. The names are Kafka's, so
-//! that a search for one leads to its documentation.
+//! The error codes of the Kafka protocol, and whether each is retriable. The names are Kafka's, so
+//! that they can be looked up in its documentation.
 
 /// Defines the enum and its tables from one list.
 macro_rules! error_codes {
@@ -316,7 +314,7 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// The number on the wire.
+    /// The numeric error code, as sent in responses.
     pub const fn code(self) -> i16 {
         self as i16
     }

@@ -17,7 +17,7 @@ pub struct EventsRequest {
 pub struct EventsResponse {
     pub error_code: i16,
     pub controller_id: i32,
-    /// The JSON document that `/recorder` also serves.
+    /// A page of controller events, in the JSON format of the `/recorder` HTTP endpoint.
     pub page: Bytes,
 }
 

@@ -1,8 +1,8 @@
-//! The headers in front of requests and responses.
+//! Request and response headers.
 //!
-//! Which form a header has follows from the API and its version. Two rules are odd: the client id
-//! keeps its old length field even in flexible versions, and a response to ApiVersions always has
-//! the old header, because its reader does not yet know what the broker speaks (KIP-511).
+//! The API and its version determine the header version, with two special cases. The client id is
+//! never a compact string, even in flexible versions. An ApiVersions response always has header
+//! version 0, because the client does not yet know the broker's versions (KIP-511).
 
 use crate::{ApiKey, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, Str};
 

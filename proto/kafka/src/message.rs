@@ -1,4 +1,4 @@
-//! What all generated messages have in common.
+//! The traits that the generated message types implement.
 
 use std::ops::RangeInclusive;
 
@@ -54,8 +54,8 @@ pub trait Data: Sized {
         Self::decode(&mut d, version)
     }
 
-    /// As [`Data::from_versioned`], but a version newer than the known ones is read as the newest
-    /// of them. The consumer protocol is read so: its new versions only append fields.
+    /// Like [`Data::from_versioned`], but decodes an unknown newer version as the latest known one.
+    /// This suits the consumer protocol, whose new versions only append fields.
     fn from_versioned_or_newer(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut d = Decoder::new(bytes);
         let version = d.i16()?.min(*Self::VERSIONS.end());

@@ -1,7 +1,6 @@
-//! The APIs that a broker serves.
+//! The APIs and versions that a broker supports.
 //!
-//! One table says which versions are served. The dispatcher decides by it and ApiVersions answers
-//! from it, so a client is never promised what the broker refuses.
+//! Request dispatch and the ApiVersions response use the same table, so that they stay consistent.
 
 use crate::messages::ApiVersionsResponse;
 use crate::messages::api_versions::ApiVersion;

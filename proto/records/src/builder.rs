@@ -29,7 +29,7 @@ pub struct BatchBuilder {
     /// The delete horizon, which replaces the base timestamp (KIP-534). Set it before the first
     /// push.
     pub delete_horizon_ms: Option<i64>,
-    /// Overrides the largest timestamp pushed: a compacted batch keeps its own.
+    /// Overrides the batch's max timestamp, so that a compacted batch keeps its original value.
     pub max_timestamp: Option<i64>,
     records: BytesMut,
     scratch: BytesMut,
@@ -189,8 +189,8 @@ impl BatchBuilder {
     }
 }
 
-/// Copies a produced batch with another codec and with consecutive offset deltas. Its records may
-/// decompress to `limit_bytes`.
+/// Re-encodes a produced batch with `codec` and consecutive offset deltas. `limit_bytes` caps the
+/// decompressed size of its records.
 pub fn rewrite(batch: &Bytes, codec: Codec, limit_bytes: usize) -> Result<Bytes, BatchError> {
     let header = BatchHeader::parse_produced(batch)?;
     let payload = batch.slice(HEADER_BYTES..header.size_bytes());

@@ -1,7 +1,7 @@
-//! The codecs of record batches, in the framing that Kafka gives each, with a cap on the output.
+//! Compresses and decompresses record batches, in the framing that Kafka uses for each codec.
 //!
-//! Decompression reads a stream and stops at the cap: no declared size is believed, so a batch of a
-//! few bytes cannot make a reader allocate what it declares (CVE-2023-34455 is such a batch).
+//! Decompression stops at a size limit and never trusts a declared size, so a tiny batch cannot
+//! cause a huge allocation (as in CVE-2023-34455).
 
 use std::fmt;
 use std::io::{self, Read, Write};

@@ -48,8 +48,8 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// The header of one batch. Made by [`BatchHeader::parse`], whose checks make the arithmetic of the
-/// methods safe from overflow.
+/// The header of a record batch. [`BatchHeader::parse`] validates its fields, so that the
+/// arithmetic in the methods cannot overflow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Offset of the first record, also when compaction removed that record.
@@ -75,8 +75,8 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Reads a header from the first bytes of `bytes` and checks what needs no other bytes: magic,
-    /// length, offsets and counts. The batch itself may be longer than `bytes`.
+    /// Parses the header at the start of `bytes`, and validates its magic, length, offsets and
+    /// counts. `bytes` need not contain the whole batch.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let header = Self::read(bytes)?;
         header.check_structure()?;
@@ -257,8 +257,8 @@ pub fn batches(record_set: &[u8]) -> Batches<'_> {
     Batches { record_set, at: 0 }
 }
 
-/// Iterates the batches of a record set: where each lies, and its header. After an error it ends. A
-/// record set that stops inside a batch ends with [`BatchError::Incomplete`].
+/// Iterates over the batches of a record set, yielding each one's byte range and header. It stops
+/// after an error. A truncated last batch yields [`BatchError::Incomplete`].
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     record_set: &'a [u8],

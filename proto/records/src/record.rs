@@ -9,7 +9,7 @@ use crate::{BatchError, decompress};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub offset: i64,
-    /// Milliseconds since 1970; -1 where the producer gave none.
+    /// The record's timestamp in Unix milliseconds, or -1 if the producer set none.
     pub timestamp: i64,
     pub key: Option<Bytes>,
     /// The record's value. `None` is a tombstone, for which compaction removes the key.
@@ -28,8 +28,8 @@ pub struct RecordIter {
 }
 
 impl RecordIter {
-    /// Opens the batch at the start of `batch`. Compressed records may take `limit_bytes`. The CRC
-    /// is not checked here.
+    /// Creates an iterator over the records of the first batch in `batch`, without checking its
+    /// CRC. `limit_bytes` caps their decompressed size.
     pub fn new(batch: &Bytes, limit_bytes: usize) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(batch)?;
         let needs = header.size_bytes();
@@ -97,7 +97,7 @@ pub enum ControlRecord {
     Abort { coordinator_epoch: i32 },
     /// The transaction of the batch's producer was committed.
     Commit { coordinator_epoch: i32 },
-    /// A type that this version does not know (those of KRaft's own log among them).
+    /// An unknown control record type, such as those of the KRaft metadata log.
     Other(i16),
 }
 

@@ -102,7 +102,7 @@ impl Contexts {
         Ok(Stream { decoder, buffer: &mut self.buffer, start: 0, end: 0, budget_bytes })
     }
 
-    /// Drops the reference to the batch, and memory that only an unusual batch needs.
+    /// Drops the reference to the batch, and frees buffers larger than `RETAINED_BYTES_MAX`.
     fn release(&mut self) {
         if let Some(gzip) = &mut self.gzip {
             *gzip.get_mut() = Cursor::default();

@@ -28,7 +28,7 @@ impl Marker {
         self.transaction_version >= 2
     }
 
-    /// The control batch, with base offset 0.
+    /// Encodes this transaction marker as a control batch with base offset 0.
     pub fn to_batch(&self, timestamp_ms: i64) -> Bytes {
         let mut builder = BatchBuilder::new(0);
         (builder.producer_id, builder.producer_epoch) = (self.producer_id, self.producer_epoch);
@@ -53,7 +53,7 @@ impl ControlRecord {
 /// Recognizes the aborted batches in one partition of a Fetch response.
 #[derive(Debug, Default)]
 pub struct AbortFilter {
-    /// The aborted transactions that start at later offsets, with the next one last.
+    /// The aborted transactions not yet reached, in descending order of their first offset.
     upcoming: Vec<(i64, i64)>,
     /// Producers whose current transaction is aborted.
     current: BTreeSet<i64>,

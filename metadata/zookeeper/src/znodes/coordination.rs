@@ -82,8 +82,8 @@ pub(crate) struct OffsetJson {
     pub(crate) offset: Offset,
     /// A unique token, by which a controller recognizes its own commit after a lost response.
     pub(crate) commit: Uuid,
-    /// The digest of the metadata after that commit, from `janus.version` 2 on. It reveals changes
-    /// by other clients.
+    /// The hash of the metadata after the last commit, from `janus.version` 2 on. It reveals
+    /// changes by other ZooKeeper clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) digest: Option<u64>,
 }

@@ -124,7 +124,7 @@ struct ProducerIdsJson {
     version: u32,
     broker: BrokerId,
     block_start: String,
-    /// The last id of the block.
+    /// The last producer id of the allocated block.
     block_end: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     janus: Option<ProducerIdsExtra>,
@@ -311,7 +311,7 @@ struct StateJson {
     leader_epoch: i32,
     controller_epoch: u64,
     isr: Vec<BrokerId>,
-    /// 1 while the leader is recovering.
+    /// Kafka's leader recovery state: 1 while the leader recovers from an unclean election.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_recovery_state: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -30,7 +30,7 @@ const WIDE: Limits<'static> = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX 
 const NARROW: Limits<'static> = Limits { chroot: "/chroot", bytes_max: 3000 };
 const TERM: u64 = 4;
 
-/// Znodes by path, with ZooKeeper's rules.
+/// An in-memory fake of ZooKeeper: the data of each znode, by path.
 #[derive(Clone, Debug, PartialEq)]
 struct Tree(BTreeMap<String, Vec<u8>>);
 
@@ -362,7 +362,7 @@ fn the_state_znode_of_level_4_is_pinned() {
     assert_eq!(String::from_utf8(super::json::state(&partition, TERM)).unwrap(), expected);
 }
 
-/// A tree that Kafka 3.9.1 wrote, with a dead broker 2.
+/// Reads the znodes that Kafka 3.9.1 wrote while its broker 2 was down.
 #[test]
 fn kafkas_own_tree_is_read() {
     let fixture = include_str!("../../tests/fixtures/kafka-3.9.1.json");

@@ -16,7 +16,7 @@ const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
 const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
 const EPHEMERAL: CreateOptions<'static> = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
 
-/// A new chroot with one znode.
+/// Creates a new chroot that contains one znode at `path`.
 async fn tree(path: &str, data: &str, options: &CreateOptions<'_>) -> (ZooKeeperConfig, Client) {
     let config = config(&connect(Server::shared()), 1);
     let (address, chroot) = config.connect.split_once('/').unwrap();
@@ -257,7 +257,7 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
     let epoch = ours.leads(ANY).await;
     let (_, _, joined) = client.get_and_watch_children("/janus/candidates").await.unwrap();
     proxy.redirect(wrong.port);
-    // Two connections resume the old sessions; the others are new attempts.
+    // Wait for four connections: two that resume the old sessions, and two for new sessions.
     let attempts = async {
         for _ in 0..4 {
             proxy.reconnected().await;

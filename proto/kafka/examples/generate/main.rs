@@ -1,7 +1,7 @@
-//! Writes `src/messages/*.rs` from `schemas/*.schema`.
+//! Generates `src/messages/*.rs` from `schemas/*.schema`.
 //!
-//! Run `cargo run -p kafka --example generate` after a change of a schema. The output is checked
-//! in: it can be read, and nobody waits for it in a build. A test compares it with the schemas.
+//! Run `cargo run -p kafka --example generate` after changing a schema. The output is checked in,
+//! so that it is easy to read and adds no build step. A test checks that it is up to date.
 
 mod codec;
 mod rust;

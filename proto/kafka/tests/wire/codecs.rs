@@ -17,7 +17,8 @@ pub(crate) enum Outcome {
 /// A message's generated code, behind functions that all have the same type.
 pub(crate) struct Codec {
     pub(crate) schema: schema::Message,
-    /// Reads bytes in one version and writes them in another; `None` writes the default value.
+    /// Decodes a message in one version and encodes it in another. Given `None`, it encodes the
+    /// default message.
     pub(crate) recode: fn(Option<&Bytes>, i16, i16) -> Outcome,
     /// Decodes all the bytes, encodes and decodes the value again, and asserts that both are equal.
     pub(crate) read_twice: fn(&Bytes, i16),

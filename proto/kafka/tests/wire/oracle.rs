@@ -1,8 +1,8 @@
-//! Kafka's own Java classes read and write the same bytes, refuse the same values, and have the
-//! same defaults, names, error codes and header versions.
+//! Tests that this codec agrees with Kafka's Java classes on encodings, rejected values, defaults,
+//! names, error codes and header versions.
 //!
-//! Each test asks `tests/oracle/Oracle.java` all of its questions in one run of the Java machine.
-//! The jars are those of a Kafka 4.3 distribution, in the folder that `KAFKA_CLIENTS_LIBS` names.
+//! Each test sends all its queries to `tests/oracle/Oracle.java` in one JVM run.
+//! `KAFKA_CLIENTS_LIBS` names the directory with the jars of a Kafka 4.3 distribution.
 
 use std::io::Write as _;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
-//! Valid bytes of any message in any version, made from its schema and a supply of randomness.
+//! Generates valid encodings of any message in any version, from its schema and random bytes.
 //!
-//! The bytes are canonical: tagged fields are left out when they hold their default and come in
-//! rising order, so that reading and writing must give the same bytes again.
+//! The encodings are canonical: tagged fields are in ascending order, and omitted if they hold
+//! their default. Decoding and re-encoding must therefore give the same bytes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -187,7 +187,7 @@ impl Writer<'_> {
         }
     }
 
-    /// What a tagged field would be written as if it held its default.
+    /// The encoding of a tagged field's default value.
     fn default_bytes(&self, field: &Field) -> Vec<u8> {
         match &field.kind {
             Type::Struct(name) => {

@@ -1,4 +1,4 @@
-//! Golden bytes of the wire types, and the errors that they give.
+//! Tests the exact encoding of each wire type, and the errors for invalid input.
 
 use bytes::Bytes;
 use kafka::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
@@ -97,7 +97,7 @@ fn a_frame_of_tiny_values_runs_out_of_its_budget() {
 
 #[test]
 fn unknown_tagged_fields_are_skipped_and_sizes_checked() {
-    // Topics null, three flags, then tagged field 9 with two bytes.
+    // The bytes below are a null topic list, three booleans, and an unknown two-byte tag 9.
     let known = MetadataRequest { topics: None, ..Default::default() };
     let bytes = [0, 1, 0, 0, 1, 9, 2, 7, 7];
     assert_eq!(MetadataRequest::decode(&mut decoder(&bytes), 9), Ok(known));
