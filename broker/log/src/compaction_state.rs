@@ -25,6 +25,10 @@ pub struct CompactionOffsets {
 }
 
 impl CompactionOffsets {
+    /// The worst case, for batches whose compaction is unknown: any tombstone may be missing.
+    /// A repair uses such a batch only if it matches what is left of a corrupt one.
+    pub const UNKNOWN: Self = Self { compacted: 0, purged: i64::MAX };
+
     /// Reads the compaction offsets from the directory of a log that is not open.
     pub(crate) fn read(directory: &Path) -> Result<Self, StorageError> {
         let read = |name| disk::read_offset(&directory.join(name)).map(Option::unwrap_or_default);

@@ -181,6 +181,7 @@ impl Log {
         // Check whether the corrupt range looks like an empty batch at the end of the segment.
         // Compaction keeps the last batch's header even if it removes all of its records.
         let is_last_batch = self.is_contiguous(index)
+            && copy.compaction != CompactionOffsets::UNKNOWN
             && range.bytes.end == self.segments[index].size
             && (HEADER_BYTES..2 * HEADER_BYTES).contains(&range.bytes.len());
 

@@ -101,13 +101,26 @@ pub fn read_copy(
     Ok((!batches.is_empty()).then(|| RangeCopy { batches: batches.into(), compaction }))
 }
 
-/// Reads batches from a `.truncated` backup file, from the one that contains `offset`. Stops at the
-/// first missing record, because it is unknown how far the file was compacted.
-pub fn read_tail_copy(
+/// Reads batches from `.truncated` backup files, from the one that contains `offset`.
+///
+/// The files do not record how far they were compacted, so this prefers batches without any missing
+/// record. Otherwise it returns the intact batches from `offset` on, marked with
+/// [`CompactionOffsets::UNKNOWN`]. Unreadable files are skipped.
+pub fn read_tail_copy(paths: &[PathBuf], offset: i64, bytes_max: usize) -> Option<RangeCopy> {
+    [CompactionOffsets::default(), CompactionOffsets::UNKNOWN].into_iter().find_map(|compaction| {
+        let allows_gaps = compaction == CompactionOffsets::UNKNOWN;
+        let mut read =
+            paths.iter().filter_map(|it| read_tail(it, offset, bytes_max, allows_gaps).ok());
+        read.find(|it| !it.is_empty()).map(|it| RangeCopy { batches: it.into(), compaction })
+    })
+}
+
+fn read_tail(
     path: &Path,
     offset: i64,
     bytes_max: usize,
-) -> Result<Option<RangeCopy>, LogError> {
+    allows_gaps: bool,
+) -> Result<Vec<u8>, LogError> {
     let file = Arc::new(DiskFile::open(path)?);
     let size = directory::size_of(path, file.len()?)?;
     let mut scan = IntactBatches::new(file, size, 0..i64::MAX)?;
@@ -115,19 +128,20 @@ pub fn read_tail_copy(
     while batches.len() < bytes_max {
         match scan.next()? {
             Some(Found::Batch(_, header, _)) if header.last_offset() < offset => {}
-            Some(Found::Corrupt { offsets, .. }) if offsets.end <= offset => {}
-            Some(Found::Batch(_, header, batch))
-                if header.base_offset <= next_offset
-                    && header.next_offset() - header.base_offset == header.records_count.into() =>
-            {
+            Some(Found::Corrupt { offsets, .. }) if allows_gaps || offsets.end <= offset => {}
+            Some(Found::Batch(_, header, batch)) => {
+                let is_complete = header.base_offset <= next_offset
+                    && header.next_offset() - header.base_offset == header.records_count.into();
+                if !is_complete && !allows_gaps {
+                    break;
+                }
                 batches.extend_from_slice(&batch);
                 next_offset = header.next_offset();
             }
-            _ => break,
+            Some(Found::Corrupt { .. }) | None => break,
         }
     }
-    let compaction = CompactionOffsets::default();
-    Ok((!batches.is_empty()).then(|| RangeCopy { batches: batches.into(), compaction }))
+    Ok(batches)
 }
 
 /// The path to which the log in `directory` is moved when it is set aside as a stray.

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use metadata::{BrokerId, ClusterImage};
 use mutants::Mutant;
-use partition_log::{CorruptRange, Log, RangeCopy, ReadError, RepairError};
+use partition_log::{CompactionOffsets, CorruptRange, Log, RangeCopy, ReadError, RepairError};
 use tokio::time::Instant;
 
-use self::sources::Sources;
 pub use self::sources::{ANY_REPLICA, read_copy};
+use self::sources::{SourceError, Sources};
 use super::{Partition, ReplicaKey, Replicas};
 use crate::blocking;
 use crate::clock::now_ms;
@@ -187,15 +187,19 @@ impl Repairer {
                 Ok((copy, false)) => partial = partial.or(Some((broker, copy))),
                 Err(error) => {
                     failure.add(broker, &error, error.is_final());
+                    let recognize = |copy: &RangeCopy| {
+                        Some((broker, partition.read_log(|log, _| log.recognize(range, copy))??))
+                    };
+                    if let SourceError::UnknownCompaction(copy) = &error {
+                        partial = partial.or_else(|| recognize(copy));
+                    }
                     if !error.is_final() || broker == self.peer.me || partial.is_some() {
                         continue;
                     }
                     // The other broker's log is corrupt here too, so read the batches after its
                     // corruption. They may suffice if this replica has compacted the rest away.
                     let later = sources.read_after_corruption(&image, broker, key, needed.clone());
-                    let recognize =
-                        |copy| partition.read_log(|log, _| log.recognize(range, &copy))?;
-                    partial = later.await.and_then(recognize).map(|copy| (broker, copy));
+                    partial = later.await.and_then(|copy| recognize(&copy));
                 }
             }
         }
@@ -235,7 +239,14 @@ impl Repairer {
                 if let RepairError::Storage(error) = &error {
                     self.replicas.disks().report(error);
                 }
-                failure.add(broker, &error, matches!(error, RepairError::Diverged(_)));
+                let is_final = match error {
+                    RepairError::Diverged(_) => true,
+                    RepairError::CompactedDifferently => {
+                        copy.compaction == CompactionOffsets::UNKNOWN
+                    }
+                    _ => false,
+                };
+                failure.add(broker, &error, is_final);
                 None
             }
         }

@@ -313,8 +313,7 @@ fn a_log_that_is_truncated_at_a_missing_file_still_supplies_its_end() {
     assert_eq!(end, missing - 1);
 
     let paths = broken.log.tail_copies_with(RECORDS - 1);
-    let read = |path| partition_log::stray::read_tail_copy(path, RECORDS - 1, 1).unwrap();
-    let found = paths.iter().find_map(|it| read(it)).unwrap();
+    let found = partition_log::stray::read_tail_copy(&paths, RECORDS - 1, 1).unwrap();
     assert_eq!(found.batches, copy(&source.log, RECORDS - 1..RECORDS).batches);
 
     broken.log.append_as_follower(copy(&source.log, end..RECORDS).batches, 0).unwrap();
@@ -447,4 +446,28 @@ fn a_log_that_has_missed_a_purge_is_kept_until_it_is_fetched_again() {
         let copies = files_of_kind(&follower.directory, "truncated");
         assert!(copies.iter().map(|it| fs::read(it).unwrap()).eq(kept));
     }
+}
+
+#[test]
+fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
+    let [mut broken, mut source] = [(); 2].map(|()| replica(compacted(1000), 0));
+    clean(&mut broken.log, RECORDS, 0);
+    clean(&mut source.log, RECORDS, 0);
+    source.log.truncate_corrupt(0).unwrap();
+    // Compaction has removed offset 1.
+    let paths = source.log.tail_copies_with(1);
+    let backup = partition_log::stray::read_tail_copy(&paths, 1, 1000).unwrap();
+
+    let before = contents(&broken);
+    change_batch(&broken, 1, |batch| batch[3] ^= 0xff);
+    let range = search(&broken.log).remove(0);
+    let part = broken.log.recognize(&range, &backup).unwrap();
+    broken.log.begin_repair(&range, &part, 0).unwrap().execute().unwrap();
+    assert!(contents(&broken) == before);
+
+    change_batch(&broken, 1, |batch| batch.fill(0));
+    let range = search(&broken.log).remove(0);
+    assert!(broken.log.recognize(&range, &backup).is_none());
+    let rejected = broken.log.begin_repair(&range, &backup, 0);
+    assert!(matches!(rejected, Err(RepairError::CompactedDifferently)), "{rejected:?}");
 }

@@ -33,15 +33,20 @@ pub(super) enum SourceError {
     Peer(#[from] PeerError),
     #[error("it responded with {}", .0.name())]
     Rejected(ErrorCode),
-    #[error("it has compacted or truncated its log meanwhile")]
-    Changed,
+    /// The batches can replace only those corrupt batches that they match.
+    #[error("it has only a `.truncated` file with gaps")]
+    UnknownCompaction(RangeCopy),
 }
 
 impl SourceError {
     /// Whether the source broker confirmed that it lacks the batches or that they are corrupt
     /// there.
     pub(super) fn is_final(&self) -> bool {
-        matches!(self, Self::Rejected(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange))
+        matches!(
+            self,
+            Self::Rejected(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange)
+                | Self::UnknownCompaction(_)
+        )
     }
 }
 
@@ -64,7 +69,7 @@ pub fn read_copy(
         });
         let copy = copy.or_else(|| {
             let paths = replicas.hosted(key)?.read_log(|log, _| log.tail_copies_with(offset))?;
-            paths.iter().find_map(|it| stray::read_tail_copy(it, offset, bytes_max).ok()?)
+            stray::read_tail_copy(&paths, offset, bytes_max)
         });
         copy.inspect(|_| mutants::reach(RecoveryPath::RepairFromStray)).ok_or(error)
     })
@@ -120,12 +125,16 @@ impl Sources<'_> {
                 Err(error) if error.is_final() && !collected.is_empty() => break,
                 part => part?,
             };
+            // One copy must come from one state of one log, so leave the rest to the next repair.
+            if *compaction.get_or_insert(part.compaction) != part.compaction {
+                break;
+            }
+            if part.compaction == CompactionOffsets::UNKNOWN {
+                return Err(SourceError::UnknownCompaction(part));
+            }
             let whole = batches(&part.batches).map_while(Result::ok).last();
             let whole = whole.filter(|(_, header)| header.next_offset() > offset);
             let (last, header) = whole.ok_or(SourceError::Rejected(ErrorCode::OffsetOutOfRange))?;
-            if *compaction.get_or_insert(part.compaction) != part.compaction {
-                return Err(SourceError::Changed);
-            }
             collected.extend_from_slice(&part.batches[..last.end]);
             offset = header.next_offset();
         }
@@ -146,6 +155,9 @@ impl Sources<'_> {
         while readable - corrupt > 1 {
             let middle = corrupt + (readable - corrupt) / 2;
             match self.fetch(image, broker, key, middle).await {
+                Ok(part) if part.compaction == CompactionOffsets::UNKNOWN => {
+                    (corrupt, copy) = (middle, copy.or(Some(part)));
+                }
                 Ok(part) => (readable, copy) = (middle, Some(part)),
                 Err(SourceError::Rejected(ErrorCode::CorruptMessage)) => corrupt = middle,
                 Err(_) => break,
