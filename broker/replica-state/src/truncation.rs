@@ -40,8 +40,8 @@ pub struct Halt {
     pub resumes: bool,
 }
 
-/// Checks whether acting on a Fetch response could delete committed records. `diverged`,
-/// `out_of_range` and `accepted` return the offset at which to halt, or `None` to proceed.
+/// Checks whether acting on a Fetch response could delete committed records. Each check returns
+/// where to halt, or `None` to proceed.
 #[derive(Debug, Default)]
 pub struct TruncationGuard {
     unclean_epoch: Option<i32>,
@@ -61,7 +61,7 @@ impl TruncationGuard {
 
     /// The offset at which the follower must halt, if any, when the leader reports that their logs
     /// diverge at `offset`.
-    pub fn diverged(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
+    fn diverged(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
         let may_be_committed = offset < log.high_watermark
             || log.hold.is_some_and(|hold| offset <= hold)
             || self.missed_unclean_election(log);
@@ -77,8 +77,20 @@ impl TruncationGuard {
         offset: i64,
         leader_end_offset: i64,
     ) -> Option<Halt> {
+        let halt = self.conflicting_records(log, leader_epoch, offset)?;
+        let resumes = halt.resumes || log.may_differ_by_compaction(leader_end_offset);
+        Some(Halt { resumes, ..halt })
+    }
+
+    /// Decides whether the follower halts when the leader lacks its records from `offset` on.
+    pub fn conflicting_records(
+        &self,
+        log: &FollowerLog,
+        leader_epoch: i32,
+        offset: i64,
+    ) -> Option<Halt> {
         let resumes = match self.diverged(log, offset) {
-            Some(_) => log.may_differ_by_compaction(leader_end_offset),
+            Some(_) => false,
             // The records are above this follower's high watermark, but the leader may have
             // committed them and then lost them in its crash.
             None if self.is_unreconciled => true,

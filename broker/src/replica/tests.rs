@@ -357,6 +357,32 @@ async fn a_follower_halts_if_the_leader_has_other_records_in_the_same_epoch() {
 }
 
 #[tokio::test]
+async fn an_unreconciled_follower_keeps_forked_records_above_its_high_watermark() {
+    let root = tempdir().unwrap();
+    let mut broker = Broker::filled(root.path(), &[1]).await;
+    let batch = |value: &[u8]| {
+        let mut batch = BatchBuilder::new(10);
+        batch.partition_leader_epoch = 1;
+        batch.push_next(0, None, Some(value));
+        batch.build().unwrap()
+    };
+    broker.decide(orders(1)).await;
+    broker.partition().append_fetched(1, batch(b"record"), true, 10, 0, 0).unwrap();
+
+    let recovered = 1 + metadata::recovery::EPOCHS_SKIPPED;
+    let mut unreconciled = metadata::Partition { isr: [2][..].into(), ..state(&[2, 1], recovered) };
+    let mut states = (*unreconciled.states).clone();
+    states.unreconciled = [1].into_iter().collect();
+    unreconciled.states = states.into();
+    broker.connect(image(ID, unreconciled)).await;
+
+    let truncated = broker.partition().truncate_fork(recovered, &batch(b"forked"));
+    assert!(matches!(truncated, Err(ReplicaError::Halted)), "{truncated:?}");
+    broker.commands().resume((ID, 0)).unwrap();
+    assert_eq!(broker.strays(), [(Reason::Truncated, 10, 11)]);
+}
+
+#[tokio::test]
 async fn a_torn_topic_id_is_completed_unless_the_log_was_never_synced() {
     let other_topic = "version: 0\ntopic_id: BBB";
     for (text, is_synced, end_offset) in [

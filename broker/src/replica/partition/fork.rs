@@ -41,8 +41,10 @@ impl Partition {
         tracing::warn!("{}: the leader has other records in epoch {epoch}", self.id);
         let entry = state.log.iter().flat_map(|it| it.leader_epochs()).find(|it| it.epoch == epoch);
         let start = entry.map_or(own.base_offset, |it| it.start_offset).max(log.start_offset);
-        let halt = state.guard.diverged(&log, start);
-        state.halt_if(leader_epoch, halt)?;
+        if let Some(halt) = state.guard.conflicting_records(&log, leader_epoch, start) {
+            state.halt = Some(halt);
+            return Err(ReplicaError::Halted);
+        }
         self.truncate(&mut state, start, Reason::Diverged).map(|()| true)
     }
 
