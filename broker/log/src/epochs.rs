@@ -4,7 +4,10 @@
 //! recovery point passes the first batch of a new epoch. Epochs below the recovery point are
 //! therefore read from the file, and later ones from the batches.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+use records::{BatchError, BatchHeader};
 
 use crate::checkpoint::CheckpointError;
 use crate::disk::{self, DiskFile, StorageError};
@@ -102,6 +105,25 @@ impl Epochs {
     pub(crate) fn epoch_of(&self, offset: i64) -> Option<i32> {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         Some(self.entries[after.checked_sub(1)?].epoch)
+    }
+
+    /// The entries that cover `offsets`.
+    pub(crate) fn covering(&self, offsets: Range<i64>) -> Self {
+        let end = self.entries.partition_point(|it| it.start_offset < offsets.end);
+        let after = self.entries[..end].partition_point(|it| it.start_offset <= offsets.start);
+        Self { entries: self.entries[after.saturating_sub(1)..end].to_vec() }
+    }
+
+    /// Checks a batch's leader epoch, which its CRC does not cover. A batch that predates leader
+    /// epochs has -1.
+    pub(crate) fn check(&self, header: &BatchHeader) -> Result<(), BatchError> {
+        let epoch = header.partition_leader_epoch;
+        match self.epoch_of(header.base_offset) {
+            Some(cached) if epoch != -1 && epoch != cached => Err(BatchError::Corrupt(format!(
+                "leader epoch {epoch}, but {FILE_NAME} has {cached}"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Drops the epochs that begin at or after the log's new end.

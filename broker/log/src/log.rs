@@ -1,7 +1,8 @@
 //! The log of one partition: its offsets, leader epochs and flushing.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use mutants::Mutant;
 use records::BatchError;
@@ -72,6 +73,8 @@ pub struct Log {
     pub(crate) directory_synced: u64,
     /// Counts truncations. A truncation invalidates any flush that was planned before it.
     pub(crate) truncations: u32,
+    /// The flag that tells the disk reads planned so far that a segment file was truncated.
+    pub(crate) truncation_flag: OnceLock<Arc<AtomicBool>>,
     /// Files renamed to `.deleted`, each with the monotonic time after which it may be unlinked.
     pub(crate) retired: Vec<(PathBuf, i64)>,
     pub(crate) tail_copies: Vec<TailCopy>,

@@ -196,6 +196,7 @@ impl Log {
             directory_changes: u64::from(!recovery.clean_shutdown || created),
             directory_synced: 0,
             truncations: 0,
+            truncation_flag: Default::default(),
             retired: Vec::new(),
             tail_copies: listing.tail_copies(),
             copies_until_fetched: Vec::new(),

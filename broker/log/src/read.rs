@@ -5,12 +5,14 @@ mod region;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
 use crate::buffers::BufferPool;
 use crate::disk::{DiskFile, ReadMode, StorageError};
+use crate::epochs::Epochs;
 use crate::index::{Lookup, OffsetEntry};
 use crate::log::Log;
 use crate::segment::{ScanError, Scanner, gap_before, warn_of_corrupt_index};
@@ -209,6 +211,7 @@ impl Log {
                 start,
                 end: segment.size,
                 offsets: segment.base_offset..end_offset,
+                epochs: self.epochs.covering(segment.base_offset..end_offset),
                 is_contiguous,
             });
             if extents.len() == EXTENTS_MAX {
@@ -218,7 +221,13 @@ impl Log {
         let last_visible = (bounds.limit_offset <= self.segment_end_offset(first))
             .then(|| self.segments[first].lookup(&self.home, bounds.limit_offset - 1).ok())
             .flatten();
-        Ok(ColdRead { extents, last_visible, bounds, buffers: self.home.shared.buffers.clone() })
+        Ok(ColdRead {
+            extents,
+            last_visible,
+            bounds,
+            buffers: self.home.shared.buffers.clone(),
+            is_truncated: self.truncation_flag.get_or_init(Arc::default).clone(),
+        })
     }
 }
 
@@ -232,6 +241,7 @@ struct Extent {
     end: u32,
     /// The segment's offset range, from its base offset to that of the next segment.
     offsets: Range<i64>,
+    epochs: Epochs,
     /// Whether an offset gap between this segment and the next one means that records are lost.
     is_contiguous: bool,
 }
@@ -246,6 +256,7 @@ pub struct ColdRead {
     last_visible: Option<Lookup<OffsetEntry>>,
     bounds: ReadBounds,
     buffers: Arc<BufferPool>,
+    is_truncated: Arc<AtomicBool>,
 }
 
 impl ColdRead {
@@ -339,7 +350,7 @@ impl ColdRead {
         let bounds = ReadBounds { bytes_max, ..self.bounds };
         let cut = bounds.cut(buffer.bytes());
         let (range, _) = cut.map_err(|error| extent.corrupt(buffer.at, from, error))?;
-        let checked = check(buffer.bytes().slice(range), extent.offsets.clone(), passed);
+        let checked = check(buffer.bytes().slice(range), extent, passed);
         let (bytes, skip) = checked.map_err(|error| extent.corrupt(buffer.at, from, error))?;
         let Some(Skip { position, offsets }) = skip else { return Ok(Some(bytes)) };
         // The last batch follows an offset gap, so check its base offset against the next batch. A
@@ -483,15 +494,12 @@ struct Skip {
 /// Returns the batches before the first corrupt one, or an error if the first batch is corrupt.
 /// Also reports any offset gap before the last batch returned. `passed` is the end offset of the
 /// batch that precedes `bytes`.
-fn check(
-    bytes: Bytes,
-    mut offsets: Range<i64>,
-    passed: i64,
-) -> Result<(Bytes, Option<Skip>), BatchError> {
-    let (mut good, mut skip) = (0, None);
+fn check(bytes: Bytes, extent: &Extent, passed: i64) -> Result<(Bytes, Option<Skip>), BatchError> {
+    let (mut good, mut skip, mut offsets) = (0, None, extent.offsets.clone());
     for batch in batches(&bytes) {
         let checked = batch.and_then(|(range, header)| {
             header.check_crc(&bytes[range.clone()])?;
+            extent.epochs.check(&header)?;
             let (previous_end, position) = (offsets.start, range.start);
             in_order(&header, &mut offsets)?;
             skip = (header.base_offset > previous_end.max(passed))

@@ -116,17 +116,9 @@ impl SegmentCheck {
             match self.batches.next()? {
                 Some(Found::Batch(at, header, batch)) => {
                     read += batch.len();
-                    let epoch = header.partition_leader_epoch;
-                    // Check the leader epoch, unless the batch predates leader epochs (-1).
-                    if epoch != -1
-                        && self.epochs.epoch_of(header.base_offset).is_some_and(|it| it != epoch)
-                    {
+                    if let Err(error) = self.epochs.check(&header) {
                         let offsets = header.base_offset..header.next_offset();
-                        self.add(
-                            at..at + batch.len() as u32,
-                            offsets,
-                            format!("leader epoch {epoch}"),
-                        );
+                        self.add(at..at + batch.len() as u32, offsets, error.to_string());
                     }
                 }
                 Some(Found::Corrupt { bytes, offsets, error }) => {

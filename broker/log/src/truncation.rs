@@ -5,6 +5,7 @@
 //! and so is a torn one.
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use crate::directory::{self, TailCopy};
 use crate::disk::{self, StorageError};
@@ -168,6 +169,9 @@ impl Log {
         cut: Cut,
         removal: &Removal,
     ) -> Result<(), StorageError> {
+        if let Some(flag) = self.truncation_flag.take() {
+            flag.store(true, Ordering::Release);
+        }
         if removal.reason().keeps_copy() && cut.position < self.segments[cut.segment].size {
             match self.copy_tail(cut) {
                 // Skip the backup of the torn tail: the log must open on a full disk, or retention

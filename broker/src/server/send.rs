@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use kafka::{FileRegion, Piece};
@@ -35,12 +36,15 @@ pub(super) fn poll_send(
 fn poll_send_file(
     stream: &Stream,
     context: &mut Context<'_>,
-    FileRegion { file, bytes }: &FileRegion,
+    FileRegion { file, bytes, is_truncated }: &FileRegion,
 ) -> Poll<io::Result<usize>> {
     let socket = stream.plaintext().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
     let (mut position, len) = (bytes.start, (bytes.end - bytes.start) as usize);
     loop {
         ready!(socket.poll_write_ready(context))?;
+        if is_truncated.load(Ordering::Acquire) {
+            return Poll::Ready(Ok(0));
+        }
         let send = || Ok(rustix::fs::sendfile(socket, file, Some(&mut position), len)?);
         match socket.try_io(Interest::WRITABLE, send) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

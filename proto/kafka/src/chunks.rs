@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -27,6 +28,8 @@ pub enum Piece {
 pub struct FileRegion {
     pub file: Arc<dyn AsFd + Send + Sync>,
     pub bytes: Range<u64>,
+    /// Set when the file is truncated, after which the range may hold other bytes.
+    pub is_truncated: Arc<AtomicBool>,
 }
 
 impl Debug for FileRegion {

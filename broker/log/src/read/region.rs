@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use records::HEADER_BYTES;
 
@@ -41,6 +42,12 @@ impl ColdRead {
         let bytes = u64::from(buffer.at)..u64::from(buffer.at) + len as u64;
         extent.file.read_with(mode, bytes.end - 1, 1).ok()?;
         Some((extent.file.clone(), bytes))
+    }
+
+    /// A flag that the log sets before its next truncation. The bytes of [`Self::cached_region`]
+    /// must not be sent after that, because other records may replace them.
+    pub fn truncation_flag(&self) -> Arc<AtomicBool> {
+        self.is_truncated.clone()
     }
 
     /// The file position at which a zero-copy read must stop, so that it sends no batch at or above

@@ -471,3 +471,15 @@ fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
     let rejected = broken.log.begin_repair(&range, &backup, 0);
     assert!(matches!(rejected, Err(RepairError::CompactedDifferently)), "{rejected:?}");
 }
+
+#[test]
+fn a_batch_with_a_corrupt_leader_epoch_is_not_served() {
+    let (mut broken, source) = (replica(one_segment(), 0), replica(one_segment(), 0));
+    change_batch(&broken, 5, |batch| batch[13] ^= 1);
+    let read = |offset| broken.log.read(offset, 10_000, RECORDS, true).unwrap().execute();
+    assert_eq!(crate::support::headers(&read(0).unwrap()).len(), 5);
+    assert!(matches!(read(5), Err(ReadError::Corrupt { offset: 5, .. })));
+    assert!(read(6).is_ok());
+    repair_all(&mut broken.log, &source.log);
+    assert!(contents(&broken) == contents(&source));
+}

@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::Ordering::Acquire;
 
-use partition_log::{LogConfig, Read, Recovery};
+use partition_log::{Log, LogConfig, Read, Reason, Recovery};
 
 use crate::support::{Fixture, keyed};
 
@@ -34,4 +35,20 @@ fn a_region_starts_like_an_ordinary_read_and_ends_below_the_limit() {
         }
     }
     assert!(regions > 100, "{regions}");
+}
+
+#[test]
+fn a_truncation_invalidates_only_the_regions_planned_before_it() {
+    let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
+    for _ in 0..10 {
+        fixture.log.append_as_leader(keyed(&[(b"key", Some(b"value"))], 0), 0, 0).unwrap();
+    }
+    let plan = |log: &Log| match log.read(0, 1000, 10, true).unwrap() {
+        Read::Cold(read) => read.truncation_flag(),
+        Read::Tail(_) => panic!("the tail cache is disabled"),
+    };
+    let before = plan(&fixture.log);
+    assert!(!before.load(Acquire));
+    fixture.log.truncate_to(5, Reason::Diverged).unwrap();
+    assert!(before.load(Acquire) && !plan(&fixture.log).load(Acquire));
 }

@@ -18,7 +18,8 @@ pub(super) struct Batches {
 pub(super) fn zero_copy(read: &Read, aborts: &AbortLookup) -> Option<Batches> {
     let Read::Cold(cold) = read else { return None };
     let (file, bytes) = aborts.is_empty().then(|| cold.cached_region())??;
-    let records = Chunks(vec![Piece::File(Box::new(FileRegion { file, bytes }))]);
+    let region = FileRegion { file, bytes, is_truncated: cold.truncation_flag() };
+    let records = Chunks(vec![Piece::File(Box::new(region))]);
     Some(Batches { records, aborted: Vec::new() })
 }
 
