@@ -28,6 +28,8 @@ pub const KAFKAS_DEFAULTS: [(&str, &str); 6] = [
 pub struct Janus {
     mode: Mode,
     settings: Vec<(String, String)>,
+    /// Whether the user has set `num.network.threads`, which tuning must then leave alone.
+    has_custom_threads: bool,
     security: Option<SecurityFiles>,
     cluster: LocalCluster,
     /// Reserves the cluster's ports against other `janus` processes.
@@ -44,9 +46,18 @@ impl Janus {
         // Use the broker's default of one network thread per core. `janus up` would divide the
         // cores among the brokers.
         let threads = ("num.network.threads".to_owned(), Machine::this().cores.to_string());
+        let has_custom_threads = settings.iter().any(|it| it.0 == threads.0);
         let settings =
             defaults.into_iter().chain([threads]).chain(settings.iter().cloned()).collect();
-        Ok(Self { mode, settings, cluster, started: None, security: None, _folder: folder })
+        Ok(Self {
+            mode,
+            settings,
+            has_custom_threads,
+            cluster,
+            started: None,
+            security: None,
+            _folder: folder,
+        })
     }
 
     /// Enables TLS, SCRAM and an authorizer if `security` is set.
@@ -108,14 +119,15 @@ impl Cluster for Janus {
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>> {
         self.prepare().await?;
         let threads = cores.div_ceil(brokers as usize).to_string();
+        let tuned = (!self.has_custom_threads).then_some(("num.network.threads", &*threads));
         let options = UpOptions {
             brokers: Some(brokers),
             controllers: Some(1),
             zookeepers: (self.mode == Mode::ZooKeeper).then_some(1),
-            ..self.options(&[("num.network.threads", &threads)])
+            ..self.options(tuned.as_slice())
         };
         self.started = Some(self.cluster.launch(&options).await?);
-        Ok(vec![format!("num.network.threads={threads}")])
+        Ok(tuned.iter().map(|(key, value)| format!("{key}={value}")).collect())
     }
 
     fn bootstrap(&self) -> Result<Bootstrap> {

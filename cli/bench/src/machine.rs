@@ -55,6 +55,16 @@ pub(crate) struct Usage {
     pub others_s: f64,
 }
 
+impl std::ops::AddAssign for Usage {
+    fn add_assign(&mut self, other: Self) {
+        self.wall_s += other.wall_s;
+        self.servers_s += other.servers_s;
+        self.zookeeper_s += other.zookeeper_s;
+        self.client_s += other.client_s;
+        self.others_s += other.others_s;
+    }
+}
+
 /// Measures CPU usage from its creation onwards.
 #[derive(Debug)]
 pub(crate) struct Meter {

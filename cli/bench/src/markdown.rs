@@ -150,7 +150,7 @@ impl Report {
     }
 
     fn method(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let warm_up = self.warm_up_s.iter().zip(["Janus", "the other cluster"]);
+        let warm_up = self.warm_up_s.iter().zip([&self.janus].into_iter().chain(&self.peer));
         let warm_up: Vec<String> =
             warm_up.map(|(time, who)| format!("{time} s for {who}")).collect();
         let turns = self.turns;
@@ -158,7 +158,7 @@ impl Report {
         writeln!(
             f,
             "- Rounds: {turns}, in the order A B B A ... Values and ratios are medians across \
-             rounds. A ratio above 1 favors Janus.\n- Warm-up with all workloads: {}. The \
+             rounds. A ratio above 1 favors the first cluster.\n- Warm-up time: {}. The \
              cluster that is not being measured is paused with SIGSTOP, so it keeps its memory \
              and compiled code but uses no CPU.",
             warm_up.join(", "),

@@ -217,8 +217,12 @@ impl Run<'_> {
             }
         }
         for (turn, index) in self.turns(true) {
-            if alternates {
-                replay::resume(self.subjects[index].cluster, brokers).await?;
+            if alternates
+                && let Err(error) = replay::resume(self.subjects[index].cluster, kinds[0]).await
+            {
+                self.fail(self.subjects[index].cluster.name(), "resume", turn, &error);
+                self.subjects[index].cluster.pause().await?;
+                continue;
             }
             for kind in kinds {
                 self.measure(Scenario::Replay(*kind), turn, index).await;

@@ -28,13 +28,24 @@ The `replay-*` scenarios:
 
 - The servers are pinned to one half of the cores, and the client to the other. There is one controller and one broker, \
 or three brokers for `replay-replication`.
-- Each scenario gets a fifth of the warm-up time for each broker.
-- A topic has 12 partitions, and each broker has 4 connections. A connection keeps five Produce requests in flight, each with \
+- The warm-up repeats the selected scenarios. It lasts a fifth of the warm-up time for each scenario with one broker, and the \
+whole warm-up time for `replay-replication`. The first load after a pause is discarded.
+- Server CPU is the user and system time of the brokers and the controller, including a JIT compiler. Kafka's brokers have a heap of 1 GB.
+- `replay-throughput` and `replay-catch-up` use batches of 128 records of 1 KiB, and `replay-records` 1,000 records of 100 bytes. \
+A round sums three topics with 10^9 bytes of values each. The other two send one 100-byte record per request for 5 s.
+- The topic, producer and consumer settings below do not apply. A topic has 12 partitions, a replica on every broker, and \
+file.delete.delay.ms=0.
+- Each broker has 4 connections. A connection keeps five Produce requests in flight, each with \
 one uncompressed batch, acks=all and no producer ID. The client checks the offset in every response.
-- For `replay-catch-up`, a connection has one Fetch request in flight, for 1 MiB per partition. The client checks the offsets and \
+- Kafka handles one request of a connection at a time, while Janus appends the next batch during replication. With so few \
+connections, that favors Janus in `replay-replication`.
+- `replay-catch-up` reads each topic four times, without fetch sessions. A connection has one Fetch request in flight, \
+for 1 MiB per partition. The client checks the offsets and \
 the stored CRC of every batch, and the contents of the first batch of each partition in a response.
 - The harness frees used page cache as the writes proceed, so that they do not wait for a hypervisor to provide pages.";
 
+/// The number of topics that one round of a bulk scenario sums, because one takes only a second.
+const BULK_TOPICS: usize = 3;
 /// How many times `replay-catch-up` reads the whole topic.
 const READ_PASSES: u64 = 4;
 /// The wait for brokers to delete files, so that the deletion does not affect the next measurement.
@@ -55,26 +66,27 @@ pub(crate) async fn start(
     let settings = cluster.launch_tuned(brokers, cores.of_servers()).await?;
     topic::wait_for_brokers(&cluster.bootstrap()?, brokers).await?;
     // Warm up before pinning the servers, so that a JIT compiler can also use the client's cores.
-    let end =
-        Instant::now() + Duration::from_secs(warm_up_s * kinds.len() as u64 * brokers as u64 / 5);
+    let seconds = if brokers == 1 { warm_up_s * kinds.len() as u64 / 5 } else { warm_up_s };
+    let end = Instant::now() + Duration::from_secs(seconds);
+    let load_s = (warm_up_s / 30).clamp(1, 5) * brokers as u64;
     while Instant::now() < end {
         for kind in kinds {
-            measure(
-                cluster,
-                *kind,
-                Sizes { requests_s: 2 * (warm_up_s / 30).clamp(1, 5), ..Sizes::WAKE_UP },
-            )
-            .await?;
+            let sizes = Sizes { requests_s: 2 * load_s, ..Sizes::WAKE_UP };
+            run(cluster, *kind, brokers as i16, sizes).await?;
         }
     }
     cluster.servers()?.iter().try_for_each(|it| cores.pin_server(it.pid))?;
     Ok(settings)
 }
 
-pub(crate) async fn resume(cluster: &mut dyn Cluster, brokers: i32) -> Result<()> {
+/// Resumes a paused cluster, and runs the load of `kind` once without measuring it.
+pub(crate) async fn resume(cluster: &mut dyn Cluster, kind: Replay) -> Result<()> {
     cluster.resume().await?;
     tokio::time::sleep(RESUME_TIME).await;
-    topic::wait_for_brokers(&cluster.bootstrap()?, brokers).await
+    topic::wait_for_brokers(&cluster.bootstrap()?, kind.brokers()).await?;
+    run(cluster, kind, kind.brokers() as i16, Sizes { requests_s: 10, ..Sizes::WAKE_UP }).await?;
+    tokio::time::sleep(DELETION_TIME).await;
+    Ok(())
 }
 
 pub(crate) async fn measure(
@@ -83,7 +95,16 @@ pub(crate) async fn measure(
     sizes: Sizes,
 ) -> Result<Measured> {
     let replicas = kind.brokers() as i16;
-    let Outcome { records, bytes, usage } = run(cluster, kind, replicas, sizes).await?;
+    let is_bulk = !matches!(kind, Replay::Requests | Replay::Replication);
+    let Outcome { mut records, mut bytes, mut usage } = run(cluster, kind, replicas, sizes).await?;
+    if is_bulk && sizes.throughput_records == Sizes::FULL.throughput_records {
+        for _ in 1..BULK_TOPICS {
+            let next = run(cluster, kind, replicas, sizes).await?;
+            records += next.records;
+            bytes += next.bytes;
+            usage += next.usage;
+        }
+    }
     let rate = |name, unit, target, amount: f64| {
         (Metric::higher(name, unit).times_better(target).data_plane(), amount / usage.wall_s)
     };
@@ -108,8 +129,13 @@ pub(crate) async fn measure(
             ]
         }
     };
-    values
-        .push((Metric::lower("client CPU", "cores"), usage.client_s.max(tick_s()) / usage.wall_s));
+    let client_s = usage.client_s.max(tick_s());
+    values.push(match kind {
+        Replay::CatchUp | Replay::Throughput => {
+            (Metric::lower("client CPU per GB", "CPU s"), client_s * 1e9 / bytes)
+        }
+        _ => (Metric::lower("client CPU each", "us"), client_s * 1e6 / records),
+    });
     Ok(Measured::new(&usage, values))
 }
 
