@@ -259,8 +259,7 @@ pub fn follows<S: StoreId, P: PartialOrd>(
     is_for_target && position >= copied && stored.is_none_or(|it| sent.generation >= it.generation)
 }
 
-/// A report from the leader of a mode switch's target store: which store it is, and what it has
-/// copied.
+/// During a mode switch, the target store's report of how much metadata it has copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Confirmation<S = Store, P = (Position, u64)> {
     pub target: S,

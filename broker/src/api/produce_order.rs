@@ -17,7 +17,7 @@ use crate::replica::ReplicaError;
 /// The maximum length of a topic name.
 pub(super) const TOPIC_NAME_BYTES_MAX: usize = 249;
 
-/// A batch of an idempotent producer, and the partition as the request names it.
+/// A batch of an idempotent producer, with the topic name or topic ID from its Produce request.
 #[derive(Clone, Copy)]
 pub(super) struct SequencedBatch<'a> {
     pub(super) context: &'a Context,

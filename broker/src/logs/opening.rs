@@ -263,8 +263,8 @@ impl Opener<'_> {
         })
     }
 
-    /// The placeholder checkpoint entry that tells the next start that this replica's log was lost.
-    /// `None` if `error` does not mean a lost log.
+    /// The checkpoint entry that marks this replica's log as lost across a broker restart. `None`
+    /// if `error` does not mean a lost log.
     fn lost_entry(&self, error: &OpenError) -> Option<CheckpointOffsets> {
         match error {
             OpenError::Lost if !self.directories.are_fewer() => Some(CheckpointOffsets::LOST),
@@ -409,8 +409,8 @@ impl Opener<'_> {
             },
         });
         match opened {
-            // Treat a lack of space or resources as a disk problem, not as log corruption. Do the
-            // same if a new log cannot be created, unless a regular file is in its way.
+            // Report a disk problem, not log corruption, if space or resources ran out or a new log
+            // cannot be created. A regular file at the log's path is not a disk problem.
             Err(LogError::Storage(error))
                 if opening.is_new() && !path.is_file()
                     || error.is_out_of_space()

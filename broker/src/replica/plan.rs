@@ -267,7 +267,7 @@ mod tests {
         let cases: [(Row, &str, u128); 3] = [
             (("a", 8, &[1]), "Remove[7], Open[8], ", 8),
             (("b", 7, &[1]), "Remove[7], Open[7], ", 7),
-            // The topic is removed and added again unchanged, as a new metadata stream may do. Its
+            // After a reconnect, the controller may remove a topic and add it again unchanged. The
             // replica must stay open.
             (("a", 7, &[1]), "", 7),
         ];

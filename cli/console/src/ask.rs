@@ -112,7 +112,7 @@ struct PartitionRow {
     letters: String,
     leader: Option<i32>,
     isr: Vec<i32>,
-    /// The brokers of lagging replicas, each with its offset lag.
+    /// The broker ID and offset lag of each lagging replica.
     behind: Vec<(i32, i64)>,
     first: Option<i64>,
     end: Option<i64>,

@@ -31,7 +31,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// promptly, enough for throughput.
 const SEARCH_WINDOW: i64 = 50_000;
 const SHOWN_MAX: usize = 1_000;
-/// Values in a list are truncated to this size. A request for a single record returns all of it.
+/// The size to which record values are truncated in a list of records. A single record is sent
+/// whole.
 const VALUE_BYTES_MAX: usize = 4_000;
 /// When tailing a topic: the polling interval, and the maximum number of records per poll.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(300);

@@ -110,7 +110,7 @@ pub async fn run(
     Ok(shop.report(day, &groups, reports, unread))
 }
 
-/// The requested event rate, lowered if a file replay would otherwise end before the last fault.
+/// The requested event rate, lowered so that the input file lasts until all faults are injected.
 fn pace(options: &Options, faults: &[FaultAction]) -> f64 {
     let rate = f64::from(options.rate);
     let last_fault = faults.iter().map(|fault| fault.at_second).fold(0.0, f64::max);

@@ -189,12 +189,9 @@ impl Sessions {
         alive.all(|session| now_ms - session.last_heartbeat_ms > 2 * self.heartbeat_interval_ms)
     }
 
-    /// Whether the broker needs a store lease (a znode), in addition to heartbeats, to count as
-    /// alive.
-    ///
-    /// After a mode switch, the znode counts only from the broker's first heartbeat to this
-    /// controller. Until then the broker relies on a lease from the previous controller, which can
-    /// outlive its znode.
+    /// Whether the broker is alive only while its ZooKeeper registration exists. After a mode
+    /// switch, this applies only once the broker has sent a heartbeat to this controller. Until
+    /// then, the lease that the previous controller granted may still be valid.
     pub fn requires_store_lease(&self, id: BrokerId) -> bool {
         !self.has_switched || self.sessions.get(&id).is_none_or(|session| session.has_heartbeat)
     }

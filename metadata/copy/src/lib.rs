@@ -112,8 +112,8 @@ impl ImageCopy {
                 identity::is_same_store(&earlier.image, &self.image)
                     || earlier.image.brokers.is_empty()
             }
-            // An exported file omits the `ModeRecord`, so its fingerprint may differ even if the
-            // metadata is the same. Compare `hash()` instead, which ignores that record.
+            // An export omits the `ModeRecord`, so it can look edited although its metadata is
+            // unchanged. At the same offset, compare the images' hashes, which ignore that record.
             Err(conflict) if conflict.kind == ConflictKind::Edited => {
                 [self.origin, earlier.origin].contains(&Origin::Export)
                     && (self.position.offset != earlier.position.offset

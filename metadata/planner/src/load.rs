@@ -97,8 +97,8 @@ impl<'a> Load<'a> {
         self.brokers.available().filter(move |id| self.can_move(index, source, *id))
     }
 
-    /// Chooses a new broker for the replica on `source`. Prefers an unused rack, then few replicas
-    /// of the topic, then few bytes.
+    /// Chooses a new broker for the replica on `source`. Prefers a broker in an unused rack, then
+    /// the one with the fewest replicas of the topic, then the one with the least data.
     pub(super) fn best_target(&self, index: usize, source: i32) -> Option<i32> {
         self.targets(index, source).min_by_key(|id| {
             let total = self.total(*id);

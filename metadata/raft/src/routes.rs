@@ -1,4 +1,4 @@
-//! The address at which this controller currently reaches each member. `addresses` maintains it.
+//! The current network address of each quorum member. The `addresses` module updates this table.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};

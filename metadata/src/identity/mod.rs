@@ -26,8 +26,7 @@ use crate::{ClusterImage, Lineage, Offset, Position, TermStart};
 pub struct StoreState<'a> {
     pub position: Position,
     pub image: &'a ClusterImage,
-    /// The state that the active controller loaded at the start of its term. Only that controller
-    /// knows it.
+    /// The store's state when the active controller was elected. `None` on all other servers.
     pub start: Option<TermStart>,
     /// The hash ([`digest`]) that this store's metadata had at the offset that the server last saw.
     /// `None` if it is unknown, or if that offset is from another controller term.

@@ -149,7 +149,8 @@ impl Site<'_> {
         self.machines.shell(3, &format!("janus --bootstrap '{bootstrap}' {words}"))
     }
 
-    /// Waits for this mode and health, with all servers at their current addresses.
+    /// Waits until `janus status` shows the given mode and health, and every server's current
+    /// address.
     fn wait_for(&self, mode: &str, health: &str) -> Value {
         eventually(&format!("{health} in {mode} mode at {}", self.ip(1)), || {
             let status: Value =

@@ -46,7 +46,8 @@ impl Offsets {
         self.transactions.entry(producer_id).or_default().insert(key.clone());
     }
 
-    /// Commits or aborts a producer's pending offsets, once the marker of `write` is replicated.
+    /// Commits or aborts a producer's pending offsets. Call it after the transaction marker,
+    /// identified by `write`, has been replicated.
     pub(crate) fn end_transaction(&mut self, write: WriteId, producer_id: i64, commit: bool) {
         for key in self.transactions.remove(&producer_id).unwrap_or_default() {
             let mut committed = None;

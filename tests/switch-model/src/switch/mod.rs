@@ -67,8 +67,8 @@ impl Controller {
 
 const CONTROLLERS: usize = 3;
 const BROKERS: usize = 2;
-/// The number of metadata stores. Store 0 is the ensemble, and the others are raft groups in
-/// bootstrap order.
+/// The number of metadata stores. Store 0 is ZooKeeper. The others are raft quorums, because each
+/// switch to raft creates a new one.
 const STORES: usize = 3;
 const ENSEMBLE: u8 = 0;
 
@@ -200,8 +200,8 @@ struct Bounds {
 /// individual ones.
 #[derive(Clone, Copy)]
 struct Rules {
-    /// Before the target store becomes active, it copies any changes that it still lacks from the
-    /// source.
+    /// Whether the target store compares itself with the source, and copies missing changes, before
+    /// it becomes active.
     finish_compares: bool,
     /// The target store persists how far it has copied the source, so that its next leader knows
     /// too.

@@ -289,7 +289,7 @@ fn is_fenced(failure: &Failure) -> bool {
     )
 }
 
-/// Whether an error is not retriable. Others are retried until the liveness check reports them.
+/// Whether an error is fatal. All other errors are retried, and the run fails if they persist.
 fn is_fatal(failure: &Failure) -> bool {
     is_fenced(failure)
         || matches!(
