@@ -210,6 +210,13 @@ impl MetadataStore for StoreMultiplexer {
         }
         let home = self.home();
         let led = home.quorum.store().leadership().borrow().epoch;
+        // Do not read a store that the cluster is known to have left. That would delay the read
+        // with which the new store verifies its copy.
+        let latest = home.quorum.mode().borrow().as_ref().map_or(0, |it| it.generation);
+        if self.0.stores.is_some() && latest > self.hint().generation {
+            let current = ControllerEpoch { generation: latest, term: 0 };
+            return Err(CommitError::Fenced { ours: led, current });
+        }
         let written = home.written.lock().unwrap_or_else(PoisonError::into_inner).take();
         let (offset, image) = match written {
             Some((epoch, offset, image)) if epoch == led => (offset, image),
