@@ -22,8 +22,8 @@ use crate::logs::{LogManager, StrayError};
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 /// How often followers that refused to truncate (halted) are checked against the metadata.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The backoff after failing to save the records that a follower must truncate, as on a full disk.
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest backoff after failing to save the records that a follower must truncate.
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum HaltError {
@@ -106,6 +106,7 @@ impl Halts {
 
 /// Periodically reports or resumes followers that refused to truncate, until the task is dropped.
 pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
+    let (health, mut backoff) = (replicas.logs().directories().health(), CHECK_INTERVAL);
     loop {
         let is_idle = replicas.halts().lock().is_empty();
         tokio::select! {
@@ -113,10 +114,17 @@ pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
             () = tokio::time::sleep(CHECK_INTERVAL), if !is_idle => {}
         }
         let (replicas, image) = (replicas.clone(), images.load());
-        if !matches!(crate::blocking::run(move || check_halted(&replicas, &image)).await, Ok(true))
-        {
-            tokio::time::sleep(RETRY_INTERVAL).await;
+        if matches!(crate::blocking::run(move || check_halted(&replicas, &image)).await, Ok(true)) {
+            backoff = CHECK_INTERVAL;
+            continue;
         }
+        // Do not wait out the backoff once a full directory has space again.
+        let mut status = health.subscribe();
+        tokio::select! {
+            () = tokio::time::sleep(backoff) => {}
+            _ = status.changed(), if !health.full().is_empty() => {}
+        }
+        backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
     }
 }
 
