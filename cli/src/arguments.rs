@@ -309,7 +309,8 @@ impl Common {
     fn saved_command_config(&self) -> Option<PathBuf> {
         match self.choose() {
             Ok(Chosen::Context(context)) => context.command_config,
-            // Ignore errors here: a command that needs a cluster reports them later.
+            // Ignore a failure to select the cluster, because a command that needs one reports the
+            // error later.
             _ => None,
         }
     }
@@ -358,8 +359,8 @@ impl Common {
         Ok(())
     }
 
-    /// Selects the cluster. Flags override the environment, and both override a local cluster found
-    /// by default.
+    /// Selects the cluster to connect to. Flags take precedence over environment variables, which
+    /// take precedence over a local cluster in the default data directory.
     fn choose(&self) -> Result<Chosen> {
         if let Some(bootstrap) = &self.bootstrap {
             return Ok(Chosen::Address(bootstrap.clone()));
@@ -404,7 +405,8 @@ impl Common {
         ))
     }
 
-    /// Prompts before a deletion if no cluster was specified, or if the context has `ask` set.
+    /// Asks for confirmation before a deletion if no cluster was specified, or if the selected
+    /// context (a saved connection) was added with `--ask`.
     pub(crate) fn agree_to_delete(&self, what: &str, yes: bool) -> Result<()> {
         let (where_, needs_a_person) = match self.choose()? {
             Chosen::Context(context) if context.ask => (context.bootstrap, true),
@@ -427,7 +429,8 @@ impl Common {
         Ok(path.as_deref().map(Secret::read).transpose()?)
     }
 
-    /// A client of the selected cluster that reports the reasons for long waits.
+    /// Connects to the selected cluster. If a request has to wait long, the client prints the
+    /// reason.
     pub(crate) async fn client(&self) -> Result<Client> {
         self.client_of(&self.bootstrap()?).await
     }
@@ -437,7 +440,8 @@ impl Common {
         Client::connect_with(bootstrap, self.wait_policy(&ProgressBar::hidden())).await
     }
 
-    /// A wait policy that suspends the progress bar while it prints.
+    /// The client's timeout, with a callback that prints why a request is waiting. The callback
+    /// hides `progress` while it prints.
     pub(crate) fn wait_policy(&self, progress: &ProgressBar) -> WaitPolicy {
         let (output, progress) = (self.output(), progress.clone());
         WaitPolicy::new(Duration::from_secs(self.timeout), move |reason| {

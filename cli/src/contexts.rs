@@ -27,7 +27,8 @@ pub(crate) struct Context {
 /// The contents of `contexts.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Contexts {
-    /// The default context, used if no cluster is specified and there is no local one.
+    /// The name of the default context (saved connection). It applies if no cluster is specified
+    /// and no local cluster exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<String>,
     #[serde(default)]

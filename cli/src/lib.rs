@@ -30,12 +30,14 @@ use metadata::features::Build;
 
 use arguments::Arguments;
 
-/// Nothing is known to be wrong, but something could not be checked: exit status 3.
+/// The error for an inconclusive result: no problem was found, but something could not be checked.
+/// The exit status is 3.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Unknown(pub(crate) String);
 
-/// The failure is already in the output: exit status 1, without a further message.
+/// The error for a failure that the command has already printed. The exit status is 1, and no
+/// further message is printed.
 #[derive(Debug, thiserror::Error)]
 #[error("see above")]
 pub(crate) struct AlreadyReported;

@@ -147,12 +147,12 @@ impl Table {
         Self { headers: headers.into(), ..Self::default() }
     }
 
-    /// Lines above the table, in the `table` format only.
+    /// Sets the text printed above the table. Only the `table` output format shows it.
     pub(crate) fn title(&mut self, title: String) {
         self.title = Some(escape_lines(&title).into_owned());
     }
 
-    /// Lines below the table, in the `table` format only.
+    /// Sets the text printed below the table. Only the `table` output format shows it.
     pub(crate) fn footer(&mut self, footer: String) {
         self.footer = Some(escape_lines(&footer).into_owned());
     }

@@ -1,5 +1,5 @@
-//! The parsers of address lists. Validation, servers and tools share them, so that the addresses
-//! that are checked and monitored are the ones in use.
+//! Parsers for address lists, such as `zookeeper.connect`. Config validation, the servers and the
+//! tools share them, so that all interpret an address in the same way.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -49,8 +49,9 @@ impl ConnectString {
         Ok(Self { servers, chroot: chroot.into() })
     }
 
-    /// Warns if the chroot contains a comma, as when servers are listed after it. This is not an
-    /// error, because the cluster may already store metadata under that chroot.
+    /// Warns if the chroot contains a comma, which suggests that servers were listed after the
+    /// chroot by mistake. This is not an error, because the cluster may already store metadata
+    /// under that chroot.
     pub fn warning(&self) -> Option<String> {
         self.chroot.contains(',').then(|| {
             format!(

@@ -26,8 +26,8 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, Error> {
     Ok(properties.into_iter().map(|it| (it.key, it.value.trim().to_owned())).collect())
 }
 
-/// Warns about values that seem to include quotes or a comment by mistake. Skips a pipe, which
-/// cannot be read twice.
+/// Returns warnings about values that seem to include quotes or a comment by mistake. Returns none
+/// if `path` is a pipe, because a pipe cannot be read a second time.
 pub fn warnings(path: &Path) -> Vec<String> {
     let text = path.is_file().then(|| text::read_at_most(path, BYTES_MAX).ok()).flatten();
     let (properties, _) = properties::parse(&text.unwrap_or_default());

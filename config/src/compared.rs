@@ -39,8 +39,8 @@ const CLUSTER_WIDE: &[&str] = &[
     "janus.authorizer.audit.only",
 ];
 
-/// The keys whose values should match among brokers and among controllers, but not between the two,
-/// whose listeners differ.
+/// The config keys that should be equal on all brokers, and equal on all controllers. Brokers are
+/// not compared with controllers, because their listeners differ.
 pub const PER_ROLE: &[&str] = &[
     "listener.security.protocol.map",
     "sasl.enabled.mechanisms",
@@ -61,13 +61,15 @@ pub struct Reported {
     pub is_default: bool,
 }
 
-/// The config keys needed to compare servers with [`values`]. They include no passwords.
+/// The config keys that [`values`] reads to compare the settings of different servers. None of them
+/// is a password.
 pub fn keys() -> impl Iterator<Item = &'static str> {
     CLUSTER_WIDE.iter().chain(PER_ROLE).flat_map(|name| synonyms(name))
 }
 
-/// The compared settings of one server, written so that equivalent values are equal. For example,
-/// `log.retention.hours=1` becomes `log.retention.ms=3600000`. `lookup` must include defaults.
+/// One server's values of the settings that all servers should agree on, normalized for comparison.
+/// For example, `log.retention.hours=1` becomes `log.retention.ms=3600000`. `lookup` must also
+/// return default values.
 pub fn values<'a>(lookup: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static str, String> {
     let value = |name: &'static str| {
         let (found, value) = synonyms(name).into_iter().find_map(|it| Some((it, lookup(it)?)))?;

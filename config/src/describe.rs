@@ -73,8 +73,9 @@ impl Settings {
     }
 }
 
-/// Sorts synonyms by source, and drops those before the first one called `name`, as Kafka does. A
-/// value derived from a key in coarser units therefore shows as a default without synonyms.
+/// Orders config synonyms as Kafka's DescribeConfigs does: sorts them by source, and drops those
+/// before the first one called `name`. As a result, a value that comes from a key in another unit
+/// (such as `log.roll.hours`) is shown as a default without synonyms.
 fn as_kafka_shows(name: Option<&&'static str>, mut synonyms: Vec<Synonym>) -> Vec<Synonym> {
     synonyms.sort_by_key(|it| it.source.wire_id());
     synonyms.into_iter().skip_while(|it| Some(&it.name) != name).collect()

@@ -99,7 +99,8 @@ impl FormattedDirectory {
     }
 }
 
-/// The open `meta.properties`, which shows whether a directory is still the one that the server opened.
+/// An open handle on a log directory's `meta.properties`, used to detect that the directory was
+/// removed or replaced while the server runs.
 #[derive(Clone, Debug)]
 pub struct Marker {
     directory: PathBuf,
@@ -111,8 +112,8 @@ impl Marker {
     /// How often servers call [`Marker::check`].
     pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-    /// Fails if the directory was deleted, moved, restored or unmounted. Writes to the open files would still succeed,
-    /// and be gone at the next start.
+    /// Fails if the log directory was deleted, moved, restored or unmounted. Without this check,
+    /// writes to open files would keep succeeding, but would be lost at the next start.
     pub fn check(&self) -> Result<(), DirectoryError> {
         let is_replaced =
             match (self.file.metadata(), self.directory.join(META_PROPERTIES).metadata()) {
@@ -131,8 +132,9 @@ impl Marker {
 pub(crate) struct Lock(File);
 
 impl Drop for Lock {
-    /// Unlocks the directory at once. Without this it would stay locked until every process has closed the file, and a child
-    /// process that is just being started has it open, too.
+    /// Unlocks the directory explicitly. Closing the file is not enough, because a child process
+    /// that has been forked but has not yet called `exec` shares the descriptor and so keeps the
+    /// lock.
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }
@@ -204,8 +206,8 @@ pub fn format(
     let unreadable = |error: io::Error| unreadable(directory, error);
     refuse_kafka(directory)?;
     fs::create_dir_all(directory).map_err(unreadable)?;
-    // Report a formatted directory as such even if a running server has locked it, so that another
-    // disk can be formatted meanwhile.
+    // If a running server has locked a formatted directory, continue and return `AlreadyFormatted`
+    // instead of `Locked`. The caller can then skip this directory and format a new disk.
     let _lock = match lock(directory) {
         Err(DirectoryError::Locked { .. }) if directory.join(META_PROPERTIES).exists() => None,
         locked => Some(locked?),
@@ -262,10 +264,12 @@ pub fn open(
     }
 }
 
-/// Rejects a directory of Apache Kafka in KRaft mode. Its `meta.properties` looks like Janus's, and
-/// a broker that does not know its topics would treat their logs as leftovers.
+/// Rejects a log directory that belongs to Apache Kafka in KRaft mode. Its `meta.properties` looks
+/// like Janus's, but a Janus broker would lack the metadata of its topics and treat their logs as
+/// orphaned.
 pub fn refuse_kafka(directory: &Path) -> Result<(), DirectoryError> {
-    // Count only a directory: migrating to Janus leaves a plain file in place of the metadata log.
+    // Treat the KRaft metadata log as present only if it is a directory, because migrating to Janus
+    // replaces it with a plain file.
     let log = directory.join(KRAFT_LOG).is_dir().then_some(KRAFT_LOG);
     match log.or(directory.join(KRAFT_BOOTSTRAP).exists().then_some(KRAFT_BOOTSTRAP)) {
         Some(file) => Err(DirectoryError::OfKafka { path: directory.into(), file }),
@@ -334,8 +338,8 @@ pub(crate) fn lock(directory: &Path) -> Result<Lock, DirectoryError> {
     }
 }
 
-/// Locks Apache Kafka out by also taking its `fcntl` lock, which on a local file system is
-/// independent of `flock`.
+/// Keeps Apache Kafka from using the directory by also taking the `fcntl` lock that Kafka uses. On
+/// a local file system, Janus's own `flock` does not block that lock.
 fn exclude_kafka(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError> {
     let try_lock = || fcntl_lock(&lock.0, FlockOperation::NonBlockingLockExclusive);
     let locked = try_lock().or_else(|_| {

@@ -86,8 +86,8 @@ pub fn hand_over(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), Direct
         fs::copy(&current, &backup)?;
         fs::File::open(&backup)?.sync_all()?;
         write(directory, &text)?;
-        // Give the files to the directory's owner, in case root runs this. Ignore errors: other
-        // users may not call `chown`, and do not need to.
+        // Make the directory's owner the owner of the new files, in case this runs as root. Ignore
+        // errors, because only root can call `chown` and only root needs to.
         let user = directory.metadata()?;
         for path in [current, backup, directory.join(".lock")] {
             chown(path, Some(user.uid()), Some(user.gid())).ok();

@@ -57,17 +57,18 @@ pub enum Check {
     Any,
     AtLeast(i64),
     Between(i64, i64),
-    /// The value must lie between the first two numbers, or equal the third.
+    /// The value must lie between the first two numbers, or equal the third (a special value).
     BetweenOr(i64, i64, i64),
     Fraction(f64, f64),
     /// The value, or each element of a list, must be one of these strings.
     OneOf(&'static [&'static str]),
     OneOfIgnoringCase(&'static [&'static str]),
     NotEmpty,
-    /// `*`, or a list of partition:broker.
+    /// The value must be `*`, or a list of `PARTITION:BROKER` pairs.
     ThrottledReplicas,
-    /// A list of `HOST:PORT`, each after a node ID if there is a separator. The fields are the
-    /// separator and the syntax to show in messages, such as `@` and `ID@HOST:PORT`.
+    /// The value must be a list of `HOST:PORT` entries. If the first field (a separator such as
+    /// `@`) is not empty, each entry starts with a node ID and that separator. The second field is
+    /// the syntax shown in errors, such as `ID@HOST:PORT`.
     Each(&'static str, &'static str),
     /// A list of `HOST:PORT=HOST:PORT` pairs.
     AddressMap,
@@ -124,7 +125,8 @@ impl Key {
             Type::Boolean | Type::String | Type::Class | Type::Password | Type::List => None,
             Type::Short => value.parse::<i16>().ok().map(f64::from),
             Type::Int => value.parse::<i32>().ok().map(f64::from),
-            // Converting to f64 is safe: every key's bounds are small enough to compare that way.
+            // The conversion to f64 may lose precision, but every key's bounds are small enough for
+            // the range check to stay exact.
             Type::Long => value.parse::<i64>().ok().map(|it| it as f64),
             Type::Double => value.parse::<f64>().ok().filter(|it| !it.is_nan()),
         };

@@ -1,8 +1,8 @@
-//! Passes a directory between Apache Kafka in KRaft mode and Janus.
+//! Converts a log directory between Apache Kafka in KRaft mode and Janus.
 //!
-//! Both read the same `meta.properties`. Kafka's metadata files are renamed, and a plain file takes
-//! the place of its log. That file keeps Kafka from starting with empty metadata, with which it
-//! would discard the partitions.
+//! Both read the same `meta.properties`. Kafka's metadata files are renamed, and a plain
+//! placeholder file replaces its metadata log directory. The placeholder keeps Kafka from starting
+//! with empty metadata, which would make it discard the partitions.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use crate::directory::{DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, lock, unreadable};
 
 const NOTICE: &str = "Janus has adopted this directory. `janus adopt undo` returns it to Kafka.\n";
-/// The label before the Janus controller's directory path, in the placeholder file that replaces
-/// Kafka's metadata log.
+/// The prefix of the line that records the Janus controller's directory. The line is in the
+/// placeholder file that replaces Kafka's metadata log after a migration.
 const CONTROLLER_PREFIX: &str = "Controller: ";
 
 /// The path of Kafka's metadata log, before or after [`adopt`] has renamed it.

@@ -21,8 +21,9 @@ impl ListenerValue {
         format!("{PREFIX}{}.{}", self.scope, self.key.name)
     }
 
-    /// Whether the value applies to this listener or mechanism. Environment variables match any
-    /// separator, because they often use `_` for all of them, as in `SASL_SSL_SCRAM_SHA_256`.
+    /// Whether this value applies to `scope`, a listener or a listener's SASL mechanism. For a
+    /// value from an environment variable, `.`, `_` and `-` are treated as equal, because variable
+    /// names often use `_` for all three, as in `SASL_SSL_SCRAM_SHA_256`.
     pub(crate) fn is_for(&self, scope: &str) -> bool {
         let dotted = |text: &str| text.replace(['_', '-'], ".");
         match self.source {
@@ -44,7 +45,8 @@ pub(crate) fn is_per_listener(key: &Key) -> bool {
         || others.contains(&key.name)
 }
 
-/// Splits a prefixed name into `NAME` or `NAME.MECHANISM`, and the key.
+/// Splits a `listener.name.*` config name into its scope (`NAME` or `NAME.MECHANISM`) and the key
+/// that it sets.
 pub fn listener_key(name: &str) -> Option<(&str, &'static Key)> {
     const NAME_BYTES_MAX: usize = 512;
     let rest = name.strip_prefix(PREFIX).filter(|_| name.len() <= NAME_BYTES_MAX)?;

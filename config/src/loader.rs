@@ -10,7 +10,8 @@ use crate::providers::{self, Providers, is_provider_key};
 use crate::{Key, Settings, Source, Usage, Variable, nearest, server_key, server_keys};
 use crate::{properties, setting};
 
-/// The environment variable that lists, with commas, the variables in which `\` is not an escape.
+/// The environment variable that holds a comma-separated list of other variables whose values are
+/// taken literally, without backslash escapes.
 pub const LITERAL_VARIABLES: &str = "JANUS_LITERAL_VARIABLES";
 
 /// Accumulates settings and errors while a configuration is loaded.
@@ -49,8 +50,8 @@ impl Loader {
         let pass = |providers| {
             Self::parse_with(providers, text, file.clone(), overrides, environment.iter().cloned())
         };
-        // Find the config providers in a first pass, because one source may use a provider that
-        // another declares.
+        // Parse the configuration once just to find the config providers, because a provider may be
+        // declared in one source (such as the file) and used in another (such as the environment).
         let mut first = pass(Providers::default());
         if first.provider_settings.is_empty() {
             return first;
@@ -271,8 +272,9 @@ impl Loader {
         if belongs_to_a_listener_or_plugin(name) {
             return self.warn(&origin, format!("'{name}' has no effect in Janus"));
         }
-        // Hide an unknown key that has no value or looks like base64. It may be part of an inline
-        // PEM block, or a password that was wrapped or lost its '='.
+        // Do not print the name of an unknown key that has no value or looks like base64. It may
+        // really be a secret: a line of an inline PEM block, or a password that was wrapped or lost
+        // its '='.
         let is_base64 = name.len() >= 20
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"+/".contains(&it));
         let shown =
@@ -478,8 +480,9 @@ fn read_text(path: &Path, file: &Arc<str>) -> Result<String, ConfigError> {
     })
 }
 
-/// Finds a known key that an accidental trailing backslash has joined to this property's value.
-/// Skips sensitive keys, because JAAS options can look the same.
+/// Detects an accidental trailing backslash: returns a known key that appears on a continuation
+/// line of this property. Sensitive properties are not checked, because JAAS options can look like
+/// keys.
 fn swallowed_key(property: &properties::Property) -> Option<&str> {
     if known_key(&property.key).is_some_and(Key::is_sensitive) {
         return None;
@@ -487,8 +490,8 @@ fn swallowed_key(property: &properties::Property) -> Option<&str> {
     property.continued_keys.iter().map(String::as_str).find(|name| known_key(name).is_some())
 }
 
-/// Formats an `--override` argument for messages. The value is hidden unless the key, or the one
-/// that was probably meant, is known not to be a password.
+/// Formats an `--override` argument for messages. The value is shown only if the key is known and
+/// not sensitive. A misspelled key is treated like the closest known key.
 fn without_secret(text: &str) -> String {
     let Some((name, _)) = text.trim_start().split_once(['=', ':', ' ']) else { return text.into() };
     let key = known_key(name).or_else(|| server_key(nearest(name, server_keys())?));

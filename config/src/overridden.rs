@@ -8,8 +8,8 @@ use crate::{Key, Role, Scope, Settings, Source, Usage, server_keys, setting, top
 /// Keys that are dynamic in Kafka, but that Janus reads only at startup.
 const STATIC_IN_JANUS: [&str; 1] = ["group.consumer.assignment.interval.ms"];
 
-/// Keys exempt from the wrong-role warning: brokers and controllers both read them, although
-/// `janus up --set` gives them to only one role.
+/// Keys that never cause the warning about a controller key set on a broker, or vice versa. Both
+/// servers read these keys, although `janus up --set` applies each to only one of them.
 const READ_BY_BOTH: [&str; 5] = [
     "advertised.listeners",
     "log.dir",

@@ -1,7 +1,8 @@
 //! `bootstrap-features.properties`: upper bounds for the feature levels of a new cluster.
 //!
-//! `janus format --feature` writes the file into a controller's metadata directory. It is not a key of
-//! `server.properties`, because an older release rejects unknown keys there and could not be rolled back to.
+//! `janus format --feature` writes the file into a controller's metadata directory. The bounds are
+//! not stored in `server.properties`, because older releases reject unknown keys there, which would
+//! prevent a rollback.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,6 @@
-//! The syntax of `server.properties`: that of Java's `Properties`.
+//! Parses `server.properties`, which has the syntax of Java's `Properties`.
 //!
-//! A line is a comment (`#` or `!`), or a key and a value parted by `=`, `:` or white space. A
+//! A line is a comment (`#` or `!`), or a key and a value separated by `=`, `:` or white space. A
 //! backslash at the end of a line continues it; elsewhere it escapes the next character.
 
 use std::iter::Peekable;
@@ -14,8 +14,8 @@ pub(crate) struct Property {
     pub(crate) value: String,
     /// A warning if the value seems to include something by mistake, such as quotes or a comment.
     pub(crate) pitfall: Option<&'static str>,
-    /// The keys that the continuation lines would set on their own, to detect accidental
-    /// backslashes.
+    /// The keys that this property's continuation lines would set if they were separate properties.
+    /// Used to detect an accidental trailing backslash.
     pub(crate) continued_keys: Vec<String>,
 }
 
@@ -56,8 +56,8 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
             errors.push(SyntaxError { line, reason, suggestion });
         };
         match property(line, &whole) {
-            // Reject a final backslash, unlike Java: it suggests a truncated file or an unfinished
-            // edit.
+            // Reject a backslash at the very end of the file, although Java accepts it. It suggests
+            // a truncated file or an unfinished edit.
             _ if !complete => wrong(
                 "the file ends with a line continuation backslash".into(),
                 "remove the backslash or complete the value",

@@ -35,8 +35,8 @@ const MECHANISM_SUFFIXES: [&str; 5] =
     ["", ".plain", ".scram-sha-256", ".scram-sha-512", ".oauthbearer"];
 
 impl Settings {
-    /// Validates a broker's dynamic `listener.name.*` configs like its static ones. `names` are all
-    /// of its dynamic keys, including unknown ones.
+    /// Validates a broker's dynamic `listener.name.*` configs with the same checks as for static
+    /// configs. `names` lists all of the broker's dynamic keys, including unknown ones.
     pub fn check_dynamic_listener_keys<'a>(
         &self,
         listeners: &Listeners,
@@ -173,8 +173,8 @@ impl Loader {
         self.check_unprefixed_keys(listeners);
     }
 
-    /// Returns a reason and a fix if a listener does not provide the authentication that a key
-    /// requests.
+    /// Checks that a per-listener security setting takes effect on its listener. If it does not,
+    /// returns the reason and a suggested fix.
     fn missing_protection(
         &self,
         value: &ListenerValue,
@@ -209,8 +209,8 @@ impl Loader {
             .then_some(("has no effect without SASL", "map the listener to SASL_SSL"))
     }
 
-    /// Warns about security keys that no listener uses. They are not errors, because securing a
-    /// running cluster sets them before adding the listeners.
+    /// Warns about security keys that no listener uses. This is not an error, because an operator
+    /// who secures a running cluster sets these keys before adding the listeners.
     fn check_unprefixed_keys(&mut self, listeners: &Listeners) {
         let protocols = || listeners.listeners.iter().map(|it| it.security_protocol);
         let asks_for_certificate =

@@ -45,8 +45,8 @@ impl Server {
         }
         let mut settings = loader.finish()?;
         let mut ineffective = settings.shadowed();
-        // Warn about the other role's keys, unless `process.roles` has both, which has its own
-        // warning.
+        // Warn about controller keys set on a broker, and vice versa. Skip this if `process.roles`
+        // lists both roles, because that case has its own warning.
         if settings.get(setting!("process.roles")).len() < 2 {
             ineffective.extend(settings.misplaced(role));
         }
@@ -112,8 +112,9 @@ impl Loader {
             );
             self.fail_at(voters, reason, suggestion);
         }
-        // The ZooKeeper and raft keys conflict only if both are in the file. An override or
-        // environment variable may be meant to replace the other key.
+        // Treat `zookeeper.connect` and `controller.quorum.voters` as conflicting only if the file
+        // sets both. If an override or environment variable sets one, it may be meant to replace
+        // the other.
         let in_file = |key| matches!(self.settings.source(table(key)), Source::File { .. });
         let both = in_file(zookeeper) && in_file(voters);
         if both && [zookeeper, voters].iter().all(|key| !self.names_nobody(&[key])) {
@@ -168,8 +169,8 @@ impl Loader {
         }
     }
 
-    /// Requires a readable cluster secret, which authenticates other servers, if other hosts can
-    /// reach this one. `janus.insecure` waives the requirement.
+    /// Checks that the cluster secret, with which servers authenticate each other, is readable. A
+    /// secret is required if other hosts can reach this server, unless `janus.insecure` is set.
     fn check_secret(&mut self, role: Role, listeners: Option<&Listeners>) {
         let key = setting!("janus.cluster.secret.file");
         if let Some(path) = self.settings.get(key).filter(|it| !it.is_empty()) {

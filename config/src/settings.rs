@@ -125,8 +125,9 @@ impl Settings {
         })
     }
 
-    /// The security keys of a listener, or of one of its SASL mechanisms, without their prefixes.
-    /// Passwords that an earlier version stored in the metadata are ignored.
+    /// The security settings of a listener, or of one of its SASL mechanisms, keyed by name without
+    /// the `listener.name.` prefix. Passwords that an earlier release stored as dynamic configs are
+    /// ignored.
     pub fn listener_properties(
         &self,
         listener: &str,
@@ -153,7 +154,8 @@ impl Settings {
         self.listener_override(&format!("{listener}.{mechanism}"), key).is_some()
     }
 
-    /// The full name and the location of the setting that supplies a listener's `key`, for errors.
+    /// The full name of the setting that supplies `key` for a listener, and where it was set. Used
+    /// in error messages.
     pub fn listener_place(
         &self,
         listener: &str,
@@ -203,7 +205,8 @@ impl Settings {
         self.text(table(name))
     }
 
-    /// `janus.peer.address.map`: where to reach a node, by its id.
+    /// Parses `janus.peer.address.map`, which maps a node ID to the address to use when connecting
+    /// to that node.
     pub fn peer_addresses(&self) -> BTreeMap<i32, String> {
         let id = |text: &str| text.parse().expect("validated when it was loaded");
         let pairs = self.pairs(setting!("janus.peer.address.map"));
@@ -223,14 +226,14 @@ impl Settings {
         ConnectString::parse(self.get(setting!("zookeeper.connect"))?).ok()
     }
 
-    /// `janus.zookeeper.address.map`: where to reach a server of the ensemble, by the host and port
-    /// that the connect string gives it.
+    /// Parses `janus.zookeeper.address.map`, which maps a ZooKeeper server's `HOST:PORT` in the
+    /// connection string to the address to use when connecting to it.
     pub fn zookeeper_addresses(&self) -> BTreeMap<String, String> {
         let pairs = self.pairs(setting!("janus.zookeeper.address.map"));
         pairs.map(|(server, address)| (server.to_owned(), address.to_owned())).collect()
     }
 
-    /// The elements of a LIST of `key=value`, trimmed.
+    /// Splits a list setting whose elements are `key=value` into trimmed pairs.
     fn pairs(&self, key: Setting<List>) -> impl Iterator<Item = (&str, &str)> {
         let pairs = self.get(key).into_iter().filter_map(|it| it.split_once('='));
         pairs.map(|(left, right)| (left.trim(), right.trim()))
@@ -246,7 +249,7 @@ impl Settings {
         self.find(key.into()).map_or(Source::Default, |(_, source)| source)
     }
 
-    /// `node.id`, or `broker.id`. -1 if these settings were not loaded but are the defaults.
+    /// The value of `node.id` or `broker.id`. -1 if neither is set, as in `Settings::default()`.
     pub fn node_id(&self) -> i32 {
         self.get(setting!("node.id")).unwrap_or(-1)
     }

@@ -144,8 +144,9 @@ pub(crate) fn value(broker: &Settings, topic: &BTreeMap<String, String>, name: &
     }
 }
 
-/// The broker-level values of a topic config, highest precedence first. Among keys that differ only
-/// in unit, only the coarsest has a default, so the finest one that is set wins.
+/// The broker configs that can supply a topic config's default, highest precedence first. Among
+/// keys that differ only in unit, such as `log.roll.ms` and `log.roll.hours`, the one with the
+/// smallest unit that is set wins. Only the one with the largest unit has a default.
 pub(crate) fn synonyms(broker: &Settings, key: &Key) -> Vec<Synonym> {
     let mut synonyms: Vec<Synonym> = Vec::new();
     for name in key.synonyms {

@@ -4,8 +4,8 @@ use crate::listener_keys::PREFIX;
 use crate::providers::is_provider_key;
 use crate::{nearest, server_key, server_keys};
 
-/// Variables, without `KAFKA_`, that the start scripts of Kafka's container images translate, and the
-/// keys to set instead.
+/// Environment variables that only the start scripts of Kafka's container images understand. Each
+/// entry has the variable's name without `KAFKA_`, and the config keys to set instead.
 pub(crate) const IMAGE_VARIABLES: [(&str, &str); 12] = [
     ("CERTIFICATE_PASSWORD", "ssl.keystore.password"),
     ("CLIENT_PASSWORDS", "sasl.jaas.config"),

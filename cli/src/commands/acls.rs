@@ -170,7 +170,7 @@ impl Selection {
         roles.chain(&self.operation).copied().collect()
     }
 
-    /// The ACLs to add. One that could never have an effect is an error.
+    /// The ACLs to add. Fails if an ACL could never have an effect.
     fn bindings(&self) -> Result<Vec<AclBinding>, Usage> {
         if let Some(user) = self.user.iter().find(|it| it.is_empty() || it.starts_with("User:")) {
             return Err(Usage::new(format!(

@@ -18,7 +18,8 @@ use cluster::{KafkaOptions, KafkaRelease, Mode};
 const TURNS_DEFAULT: u32 = 3;
 const WARM_UP_DEFAULT_S: u64 = 300;
 
-/// Janus warms up for Kafka's warm-up time divided by this, because it has no JIT compiler.
+/// The divisor that derives Janus's warm-up time from Kafka's. Janus needs less warm-up because it
+/// has no JIT compiler.
 const JANUS_WARM_UP_PART: u64 = 10;
 
 /// Benchmark Janus against Apache Kafka on this machine

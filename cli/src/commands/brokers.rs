@@ -146,8 +146,8 @@ impl Drain {
         let mut layout = client.layout(None).await?;
         inspect(&output, &mut client, &mut layout).await;
         let plan = layout.plan_drain(self.id)?;
-        // A mistyped ID must not look like a successful drain: the intended broker still has its
-        // replicas.
+        // Fail if the broker does not exist. Otherwise a mistyped ID would give an empty plan and
+        // look like a successful drain.
         if plan.is_empty() && status::fetch(common).await?.brokers.iter().all(|it| it.id != self.id)
         {
             bail!("broker {} does not exist; run `janus brokers list` to list brokers", self.id);
@@ -210,7 +210,7 @@ impl Remove {
             _ if is_ours => drop(cluster.stop(server).await?),
             _ => bail!("broker {id} is running and would register again; stop it first"),
         }
-        // Connect through the remaining brokers, because this one has just stopped.
+        // Connect through the remaining brokers, because the broker being removed is stopped.
         let others =
             status.brokers.iter().filter(|it| it.id != id && it.state == BrokerState::Running);
         let others: Vec<String> = others.map(|it| format!("{}:{}", it.host, it.port)).collect();

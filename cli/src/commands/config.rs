@@ -300,7 +300,8 @@ fn paragraph(it: &Explanation) -> String {
     if !it.defaults_from.is_empty() {
         text += &format!("  defaults to the broker's {}\n", it.defaults_from.join(", "));
     }
-    // Show the update mode as "dynamic" only in text output, because JSON values must stay stable.
+    // Text output shows the update mode "while it runs" as "dynamic". JSON output keeps the
+    // original value, because it must stay stable.
     let update = it.update.replace("while it runs", "dynamic");
     text += &format!("  update   {update}\n");
     if !it.used {

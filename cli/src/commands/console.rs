@@ -112,8 +112,9 @@ fn announce(address: &Address, output: &Output) -> Result<()> {
     Ok(output.say(&json!({ "url": address.url }), || address.url.clone())?)
 }
 
-/// Starts the browser. Every local user can read its command line, so a URL with a token goes into
-/// a private page that redirects to it. The page exists until the result is dropped.
+/// Opens `url` in a browser. Any local user can read the browser's command line, so a URL with a
+/// token is passed through a private temporary HTML file that redirects to it. Dropping the result
+/// deletes that file.
 fn open(url: &str) -> io::Result<Option<NamedTempFile>> {
     let mut command = Command::new(OPENER);
     let page = if url.contains("?token=") {
@@ -154,7 +155,7 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
         }
         return Ok(());
     }
-    // The previous terminal contents are restored on exit.
+    // Draw on the terminal's alternate screen, so that the previous contents are restored on exit.
     let _screen = Alternate::enter()?;
     loop {
         let view = views.borrow_and_update().clone();
@@ -168,8 +169,8 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
     }
 }
 
-/// Whether the view is complete enough to print. It needs the health verdict, and also rates unless
-/// the cluster is failing or a broker hangs.
+/// Whether `janus top` has enough data to print a snapshot. The health check must have finished.
+/// Throughput rates are also required, unless the cluster is failing or a broker is unresponsive.
 fn is_ready_to_print(view: &View) -> bool {
     let is_known = |status: &cluster::Status| {
         let hangs = status.brokers.iter().any(|it| it.contact == cluster::Contact::Silent);

@@ -104,8 +104,8 @@ impl Consume {
         let consumer = self.consumer(&common.bootstrap()?)?;
         match &self.group {
             Some(group) => {
-                // Wait for the group coordinator with the admin client, which reports the cause and
-                // times out.
+                // Wait for the group coordinator through the admin client, because that client
+                // reports why it is waiting and has a timeout.
                 tokio::select! {
                     coordinator = client.coordinator(group) => drop(coordinator?),
                     () = interrupts.next() => return Ok(()),
@@ -129,7 +129,8 @@ impl Consume {
             () = interrupts.next() => Ok(()),
         };
         if self.group.is_some() {
-            // NoOffset only means that nothing was consumed.
+            // Commit the offsets. Ignore the `NoOffset` error, which only means that nothing was
+            // consumed.
             match consumer.commit_consumer_state(CommitMode::Sync) {
                 Err(error) if error.rdkafka_error_code() != Some(RDKafkaErrorCode::NoOffset) => {
                     return Err(error).context("cannot commit the offsets of the group");
@@ -137,7 +138,7 @@ impl Consume {
                 _ => {}
             }
         }
-        // Dropping the consumer leaves the group.
+        // The consumer is dropped on return, which makes it leave the group.
         printed
     }
 
@@ -182,7 +183,8 @@ impl Consume {
                 let found = client.offsets(&metadata, time_ms).await?;
                 let start = |((_, partition), offset): (_, Result<i64, _>)| match offset {
                     Ok(offset @ 0..) => Ok((partition, Offset::Offset(offset))),
-                    // No record has this timestamp or a later one.
+                    // Start at the end of the partition, because no record has the requested
+                    // timestamp or a later one.
                     Ok(_) => Ok((partition, Offset::End)),
                     Err(error) => {
                         bail!("cannot find the offsets of partition {partition}: {error}")
@@ -341,8 +343,8 @@ impl Consume {
                     out.flush()?;
                     tokio::select! {
                         next = records.next() => next,
-                        // Poll for completion: no EOF event arrives if all assigned partitions
-                        // start past their end.
+                        // Check periodically whether consumption is finished, because librdkafka
+                        // sends no EOF event if all assigned partitions start past their end.
                         () = tokio::time::sleep(RETRY_INTERVAL), if !ended.is_empty() => {
                             if is_finished(consumer, &ended)? {
                                 break;
@@ -356,7 +358,8 @@ impl Consume {
                 Some(Ok(record)) => {
                     self.print_one(&record, output, &mut out)?;
                     if self.group.is_some() {
-                        // A stored offset may be committed at any time, so write its record first.
+                        // Flush the printed record before storing its offset, because librdkafka
+                        // may commit a stored offset at any time.
                         out.flush()?;
                         consumer
                             .store_offset_from_message(&record)
@@ -379,7 +382,8 @@ impl Consume {
                 Some(Err(KafkaError::MessageConsumption(
                     RDKafkaErrorCode::GroupAuthorizationFailed,
                 ))) if self.group.is_none() => {}
-                // librdkafka recovers from these errors by itself.
+                // Only report a temporary error and continue, because librdkafka recovers from it
+                // automatically.
                 Some(Err(error)) if is_temporary(&error) => output.note(error.to_string()),
                 Some(Err(error)) => {
                     return Err(error).context(format!("cannot read '{}'", self.topic));

@@ -109,7 +109,8 @@ impl Demo {
         if self.page && !self.keep {
             cluster = cluster.with_links();
         }
-        // All members of the shop's groups join at once: a rebalance need not wait for more.
+        // Disable the initial rebalance delay, because all of the demo's consumers join their
+        // groups at once.
         let set = vec![("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())];
         let security = self.secure.then(|| cluster.create_security_files()).transpose()?;
         // Print the demo page's URL before the cluster starts. A browser that connects early waits
@@ -315,7 +316,8 @@ fn screen(output: &Output) -> Option<Screen<Stderr>> {
     output.wants_notes().then(|| Screen::new(stderr, columns))
 }
 
-/// Prints the report and turns the verdict into the exit status.
+/// Prints the demo's report. Returns an error, and so a nonzero exit status, unless verification
+/// passed.
 fn judge(report: &Report, output: &Output) -> Result<()> {
     match output.format {
         Format::Json => output.show(report, Default::default)?,

@@ -67,7 +67,8 @@ fn parse_feature(text: &str) -> Result<(String, Level), &'static str> {
 
 impl FeaturesCommand {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
-        // Without the cluster secret, only the Kafka protocol is available.
+        // Connect to the controllers only if the cluster secret is available. Otherwise, read the
+        // feature levels through the Kafka protocol.
         let controllers = match common.local()?.is_some() || common.secret()?.is_some() {
             true => Some(Controllers::with_active(common).await?),
             false => None,
@@ -160,8 +161,9 @@ async fn finalize(
     Ok(common.output().say(&document, || format!("{sentence} {}", after.levels()))?)
 }
 
-/// Fails unless the servers support the same highest feature level as this tool. The check is done
-/// here because a controller that predates feature levels cannot list outdated servers.
+/// Fails unless the servers support the same highest feature level as this tool. The CLI checks
+/// this itself, because a controller from a release without feature levels cannot list outdated
+/// servers.
 fn check_builds(features: &Features) -> Result<()> {
     if features.servers.iter().any(|it| it.max_level > Some(LATEST)) {
         bail!("the cluster runs a newer release than this tool; upgrade janus first");

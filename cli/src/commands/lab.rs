@@ -125,7 +125,7 @@ pub(crate) struct Run {
     /// The TLS and SASL credentials loaded from the flags in `credentials`.
     #[arg(skip)]
     login: Credentials,
-    /// Whether the operator has confirmed that faults may be injected into existing clusters.
+    /// Whether the user has confirmed that faults may be injected into existing clusters.
     #[arg(skip)]
     confirmed: AtomicBool,
 }
@@ -261,8 +261,9 @@ impl Source {
         Ok(Self { name: experiment.name, file: Some(name_or_file.to_owned()), text })
     }
 
-    /// The `janus lab run` argument that reruns this experiment: its built-in name, or the path of
-    /// the experiment file saved in `directory`, since the original file may change.
+    /// The argument with which `janus lab run` reruns this experiment. For a built-in experiment,
+    /// this is its name. Otherwise it is the path of the copy saved in `directory`, because the
+    /// original file may change.
     fn argument(&self, directory: &Path) -> Result<String> {
         match self.file {
             Some(_) => absolute(&directory.join("experiment.toml")),
@@ -347,7 +348,8 @@ impl Run {
     }
 
     /// Builds the command line that reproduces this run, without the output flags. It also omits
-    /// `--yes`, so that a command copied from a report asks before it breaks an existing cluster.
+    /// `--yes`, so that a command copied from a report asks for confirmation before it injects
+    /// faults into an existing cluster.
     fn invocation(&self, experiment: String, modes: Modes) -> Result<Invocation> {
         let flags = [
             ("--repeats", self.repeats.map(|it| it.to_string())),
@@ -426,7 +428,8 @@ impl Run {
         for mode in modes.all() {
             systems.push(Arc::new(Janus::new(mode, &experiment)?));
         }
-        // In a suite or campaign, skip raft mode for experiments that only ZooKeeper mode supports.
+        // When running a set of experiments in both modes, skip raft mode for an experiment that
+        // only ZooKeeper mode supports.
         let is_supported = |it: &Arc<dyn System>| cannot(it.as_ref(), &experiment).is_none();
         let mut modes = modes;
         if is_set && modes == Modes::Both && !is_supported(&systems[0]) {
@@ -467,8 +470,8 @@ impl Run {
         }
         let folder = Folder::open(folder, self.resume, &source.text, &options).map_err(usage)?;
         let repeats = self.only.map_or_else(|| (1..=experiment.repeats).collect(), |one| vec![one]);
-        // Apply a built-in experiment's pass/fail limits only to Janus. Other systems are
-        // baselines.
+        // Apply a built-in experiment's pass/fail limits only to Janus. Other systems are measured
+        // only for comparison.
         let limits_only_janus = source.file.is_none() && modes != Modes::None;
         let plan = Plan {
             experiment,

@@ -22,7 +22,8 @@ use cluster::{Mode as To, OutdatedLine};
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to retry while no controller responds, because a machine may stall briefly.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
-/// The ChangeMode timeout. It allows for checks that contact every controller and the ensemble.
+/// The timeout of the ChangeMode request. It is long enough for the precondition checks, which
+/// contact every controller and ZooKeeper.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const NAME_ENSEMBLE: &str = "specify the ensemble with --zookeeper HOST:PORT,...";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -103,14 +104,16 @@ struct Status {
     mode: Mode,
     generation: u32,
     active: Option<i32>,
-    /// Connect string of the ensemble.
+    /// The ZooKeeper connection string, if the cluster uses ZooKeeper.
     zookeeper: Option<String>,
     /// The mode switch in progress, if any.
     switch: Option<Switch>,
-    /// How long the last mode switch blocked metadata changes, if the active controller took part.
+    /// How long the last mode switch blocked metadata changes, in milliseconds. `None` unless the
+    /// active controller took part in that switch.
     freeze_ms: Option<i64>,
     controllers: Vec<Follower>,
-    /// Configuration lines that a switch has made obsolete. They do not prevent a start.
+    /// Lines of the controllers' configuration files that a mode switch has made obsolete. They do
+    /// not prevent a controller from starting.
     outdated: Vec<OutdatedLine>,
 }
 
@@ -144,7 +147,7 @@ struct Precondition {
     problem: Option<String>,
 }
 
-/// A completed switch.
+/// The result of a completed switch between ZooKeeper mode and raft mode.
 #[derive(Debug, Serialize)]
 pub(super) struct Switched {
     from: Mode,
@@ -224,8 +227,8 @@ impl ModePlanCommand {
         let controllers = Controllers::find(common).await?;
         let connect = match self.target.zookeeper {
             Some(connect) => with_warning(connect, common),
-            // Without `--zookeeper`, use the cluster's current ensemble, if any. The plan can then
-            // report that the cluster is already in ZooKeeper mode.
+            // Without `--zookeeper`, use the cluster's current ZooKeeper connection string, if any.
+            // `janus mode plan` can then report that the cluster is already in ZooKeeper mode.
             None if self.target.to == To::ZooKeeper => {
                 Seen::ask(&controllers).await?.hint.home.zookeeper_connect().to_owned()
             }
@@ -360,8 +363,8 @@ async fn own_ensemble(common: &Common) -> Result<String> {
 /// The DescribeMode responses of all controllers.
 pub(super) struct Seen {
     pub(super) replies: Vec<DescribeModeReply>,
-    /// Which metadata store the cluster uses, according to the controller that has seen the latest
-    /// mode switch or recovery. In a tie, the active controller's response is used.
+    /// Which metadata store the cluster uses. Controllers can disagree, so this comes from the one
+    /// that has seen the latest mode switch or recovery. A tie goes to the active controller.
     pub(super) hint: Hint,
     pub(super) active: Option<DescribeModeReply>,
 }
@@ -408,7 +411,7 @@ impl Seen {
         controllers.connect(endpoint).await.ok()
     }
 
-    /// The current step of the switch.
+    /// The current step of the mode switch in progress, if any.
     fn step(&self) -> Option<String> {
         let (active, target) = (self.active.as_ref()?, self.hint.target.as_ref()?);
         Some(format!(
@@ -502,7 +505,8 @@ async fn change(
     loop {
         let seen = Seen::ask(controllers).await?;
         if unanswered && !plan && seen.goes_to(to) {
-            // An earlier attempt started the switch, but its response was lost.
+            // Report success, because an earlier attempt started the mode switch and only its
+            // response was lost.
             return Ok(ChangeModeReply::default());
         }
         if let Some(mut client) = seen.connect_to_active(controllers).await {
@@ -515,8 +519,8 @@ async fn change(
             request.set_timeout(CHANGE_TIMEOUT);
             match client.change_mode(request).await.map(tonic::Response::into_inner) {
                 Ok(reply) if reply.not_active.is_some() => {}
-                // Retry a failed precondition if an earlier attempt got no response: that attempt
-                // may have started the switch, and so caused the failure.
+                // Retry after a failed precondition if an earlier attempt got no response. That
+                // attempt may have started the mode switch, which itself makes a precondition fail.
                 Ok(reply) if unanswered && !is_met(&reply) && Instant::now() < deadline => {}
                 Ok(reply) => return Ok(reply),
                 Err(status) if is_answer(&status) => bail!("{}", status.message()),

@@ -37,8 +37,8 @@ use client::words::plural;
 const MESSAGE_BYTES_MAX: u64 = LINE_BYTES_MAX + (1 << 20);
 /// How long to wait while the producer's queue is full.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(5);
-/// Extends the producer's timeout, so that the monitoring client, which can diagnose the cause,
-/// times out first.
+/// Extra time added to the producer's timeout. The admin client that monitors progress then times
+/// out first, and can report the cause.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Produce records to a topic, one per input line
@@ -213,7 +213,8 @@ impl Produce {
             .set("linger.ms", "5")
             // Map keys to the same partitions as the Java producer.
             .set("partitioner", "murmur2_random")
-            // Leave the record size limit to the brokers.
+            // Set the producer's size limit high enough for any input line, so that only the
+            // brokers' limit applies.
             .set("message.max.bytes", MESSAGE_BYTES_MAX.to_string())
             .set("message.timeout.ms", limit.as_millis().to_string())
             .set("allow.auto.create.topics", "true")
@@ -233,7 +234,8 @@ impl Produce {
             self.send(&producer, &line)?;
             counts.sent.fetch_add(1, Ordering::Relaxed);
         }
-        // Each record has its own delivery timeout, so this one is only a backstop.
+        // Wait for the remaining deliveries. The flush timeout is only a fallback, because each
+        // record has its own, shorter delivery timeout.
         producer.flush(limit + GRACE).context("cannot flush the producer")
     }
 

@@ -47,7 +47,7 @@ struct QuorumStatus {
     epoch: u64,
     committed_offset: Option<u64>,
     members: Vec<Member>,
-    /// Connect string of the ensemble.
+    /// The ZooKeeper connection string, if the cluster uses ZooKeeper.
     zookeeper: Option<String>,
 }
 

@@ -1,5 +1,5 @@
-//! `janus mode recover` and `janus quorum recover`: flags, prompt and report. The crate `recovery`
-//! has the protocol.
+//! The flags, confirmation prompt and report of `janus mode recover` and `janus quorum recover`.
+//! The `recovery` crate implements the recovery itself.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -129,7 +129,7 @@ struct Terminal<'a> {
 impl Operator for Terminal<'_> {
     fn show(&mut self, plan: &Plan) {
         self.plan = Some(plan.clone());
-        // Even with --quiet, the operator must see what they are asked to confirm.
+        // Print the recovery plan even with `--quiet` if the user will be asked to confirm it.
         if !self.flags.dry_run && (self.output.wants_notes() || !self.flags.yes) {
             self.progress.suspend(|| print_stderr(&describe(plan, self.flags.accept_data_loss)));
         }
@@ -258,8 +258,9 @@ fn summarize(report: &Report) -> String {
         false => format!("kept the store: {state}"),
     }];
     lines.extend(waiting_lines(&report.waiting, "waiting for the logs of"));
-    // Skip this advice for topics omitted from the recovered metadata, because the recovery plan
-    // printed earlier covers them.
+    // Advise starting the missing brokers, unless all partitions that wait for them belong to
+    // topics that the recovery omitted. The recovery plan, printed earlier, already covers those
+    // topics.
     let is_omitted =
         |it: &Waiting| report.omitted_topics.iter().any(|omitted| omitted.topic == it.topic);
     if !report.waiting.iter().all(is_omitted) {
@@ -278,7 +279,8 @@ fn summarize(report: &Report) -> String {
     lines.join("\n")
 }
 
-/// Lists the partitions that are waiting for brokers, with one line for each set of brokers.
+/// Lists the partitions that cannot be recovered until certain brokers return, with one line for
+/// each set of brokers.
 fn waiting_lines(waiting: &[Waiting], verb: &str) -> Vec<String> {
     let mut groups: BTreeMap<Vec<i32>, Vec<String>> = BTreeMap::new();
     for Waiting { topic, partition, brokers } in waiting {

@@ -68,8 +68,8 @@ impl Roll {
         let mut elected = 0;
         if !self.dry_run {
             let bootstrap = common.bootstrap()?;
-            // Healing (automatic reassignment of a lost broker's replicas) is paused during the
-            // roll. If the operator had already paused it, do not resume it afterwards.
+            // Pause healing (automatic reassignment of a lost broker's replicas) during the rolling
+            // restart. If it was already paused, do not resume it afterwards.
             let was_paused =
                 status.healing.is_some() && is_healing_paused(common, &bootstrap).await?;
             let pauses_healing = status.healing.is_some() && !was_paused;

@@ -1,5 +1,5 @@
-//! The page of `janus demo --page`, which shows the shop and its cluster. Servers that visitors
-//! kill are restarted.
+//! The web page of `janus demo --page`, which shows the demo's online shop and its cluster. Servers
+//! that are killed from the page restart automatically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +78,8 @@ pub(crate) async fn start_again(cluster: &LocalCluster) {
         dead.retain(|id, _| down.contains(id));
         for id in down {
             if dead.entry(id).or_insert_with(Instant::now).elapsed() >= DEAD_FOR {
-                // A failed start is retried later.
+                // Ignore a failure to start the server, because it is retried after another
+                // `DEAD_FOR`.
                 let _ = cluster.start(id).await;
                 dead.remove(&id);
             }

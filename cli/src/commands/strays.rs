@@ -99,8 +99,9 @@ struct Target {
 }
 
 impl Target {
-    /// Fetches the brokers' reports on stray logs (kept but not served) and halted or offline
-    /// replicas. Fails if the list that `part` selects is empty in every report.
+    /// Fetches each broker's report, which lists its stray logs (kept but not served), followers
+    /// that stopped replicating, and offline replicas. `part` selects one of these lists. Fails if
+    /// that list is empty on every broker.
     async fn survey<T>(
         &self,
         common: &Common,
@@ -353,8 +354,9 @@ impl Restore {
             let offsets = offsets(it.start_offset, it.end_offset);
             format!("{topic}-{} with offsets {offsets} from broker {}", it.partition, it.broker)
         };
-        // With `--yes`, replace a log with a stray (an unserved log) only if the user named the
-        // stray. Otherwise a second run would restore the logs that the first run replaced.
+        // With `--yes`, replace a live log with a stray (a log that is kept but not served) only if
+        // the user named that stray. A replaced log becomes a stray itself, so running the command
+        // twice would otherwise undo the first run.
         let mut strays = plan.replaced.iter().filter_map(|it| it.stray.as_ref());
         ensure!(
             !self.yes || strays.all(|it| selection.name.as_ref() == Some(&it.name)),

@@ -103,7 +103,8 @@ impl Up {
             () = interrupts.next() => Err(anyhow::anyhow!("interrupted")),
         };
         if let Err(error) = started {
-            // Stop the servers that were just started, which would interfere with the next attempt.
+            // Startup failed, so stop the servers that it started. They would interfere with the
+            // next `janus up`.
             stop(&cluster, &running, &output).await?;
             return Err(error);
         }
@@ -251,7 +252,8 @@ pub(crate) fn explain_setting(key: &str, value: &str) -> Result<(), String> {
         };
         return Err(format!("unknown key '{key}'; {hint}"));
     };
-    // A config provider variable can be validated only after it is resolved.
+    // Skip validation if the value has a config provider variable (`${...}`), because its final
+    // value is not known yet.
     if value.contains("${") {
         return Ok(());
     }

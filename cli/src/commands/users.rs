@@ -148,7 +148,7 @@ pub(super) fn reject_principal(name: &str) -> Result<(), Usage> {
 }
 
 impl User {
-    /// Whether this command logs in with one of these credentials.
+    /// Whether the CLI itself is logged in as this user with one of `mechanisms`.
     fn is_current(&self, common: &Common, mechanisms: &[ScramMechanism]) -> bool {
         mechanisms.iter().any(|it| common.credentials().logs_in_as(&self.name, it.name()))
     }

@@ -1,4 +1,4 @@
-//! `janus quorum add|remove|replace`: which controllers vote.
+//! `janus quorum add|remove|replace`: changes the voters of the controller quorum.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const ELECTED_WITHIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many elections may interrupt one change of the voters.
+/// The maximum number of controller elections after which an interrupted voter change is retried.
 const ELECTIONS_MAX: usize = 5;
 /// The timeout of a voter change, long enough for a new voter to fetch all metadata.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -89,7 +89,8 @@ impl QuorumRemoveCommand {
         }
         let deadline = Instant::now() + ELECTED_WITHIN;
         let removed = loop {
-            // Retry during an election: the removed controller may have been the active one.
+            // Unregister the controller. Retry on errors, because removing the active controller
+            // from the voters triggers an election.
             match self.forget(common).await {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 removed => break removed,
@@ -133,12 +134,13 @@ impl QuorumReplaceCommand {
     }
 }
 
-/// The controllers of a cluster, and what is needed to talk to them.
+/// A cluster's controllers, with the addresses and credentials needed to connect to them.
 pub(super) struct Controllers {
     pub(super) cluster_id: String,
     credentials: Credentials,
     quorum: Quorum,
-    /// The `HOST:PORT` of the controllers that are known before any is queried.
+    /// The `HOST:PORT` of each controller by node ID, as reported by the brokers or the local
+    /// cluster's configuration.
     known: BTreeMap<i32, String>,
 }
 
@@ -187,7 +189,8 @@ impl Controllers {
         Ok(Self { cluster_id, credentials, quorum, known })
     }
 
-    /// Like [`Self::find`], but waits for an election if none of them is active.
+    /// Like [`Self::find`], but if no controller is active, waits up to `ELECTED_WITHIN` for one to
+    /// be elected.
     pub(super) async fn with_active(common: &Common) -> Result<Self> {
         let deadline = Instant::now() + ELECTED_WITHIN;
         loop {
@@ -207,8 +210,8 @@ impl Controllers {
         let known = servers.map(|server| (server.id.id, server.endpoint())).collect();
         let mut quorum = cluster.describe_quorum().await?;
         if quorum.view.is_none() {
-            // All locally configured controllers may have been replaced. Ask the brokers for the
-            // current ones.
+            // Ask the brokers for the current controllers, because all those in the local cluster's
+            // configuration may have been replaced.
             let told = async {
                 QuorumView::fetch(
                     &mut Client::connect(&cluster.bootstrap_at(state.bootstrap())).await?,
@@ -266,8 +269,8 @@ impl Controllers {
         })
     }
 
-    /// Checks that a new voter is reachable, because a change that waits for an absent controller
-    /// weakens the quorum.
+    /// Checks that controller `id` responds at `endpoint`. Adding an unreachable voter would reduce
+    /// the quorum's fault tolerance.
     async fn check_reachable(&self, id: i32, endpoint: &str) -> Result<()> {
         let endpoints = [endpoint.to_owned()];
         let there = describe_quorum(&endpoints, &self.cluster_id, &self.credentials).await;
@@ -286,8 +289,8 @@ impl Controllers {
         }
     }
 
-    /// Changes the voters. If an election interrupts the change, committed or not, asks the next
-    /// active controller to complete it.
+    /// Changes the quorum's voters. If a controller election interrupts the change, asks the next
+    /// active controller to complete it, whether or not it was committed.
     async fn change(&self, common: &Common, id: i32, change: Change) -> Result<()> {
         let (mut result, mut epoch) = (self.request(id, change.clone()).await, self.view()?.epoch);
         for _ in 0..ELECTIONS_MAX {

@@ -18,16 +18,16 @@ pub fn write_private(path: &Path, contents: &[u8]) -> io::Result<()> {
     replace(path, contents, 0o600)
 }
 
-/// Replaces a file atomically, without an fsync. Use it for files that notify a running process,
-/// where a sync would only add delay.
+/// Replaces a file atomically, without an fsync. Use it for a file that only passes information to
+/// a running process and need not survive a crash.
 pub fn write_unsynced(path: &Path, contents: &[u8]) -> io::Result<()> {
     let temporary = temporary_path(path);
     fs::write(&temporary, contents)?;
     fs::rename(&temporary, path)
 }
 
-/// Durably replaces `path` with a file in the same directory, which the caller has written and
-/// synced. For contents that are streamed.
+/// Durably renames `temporary` to `path`, for callers that stream the contents themselves.
+/// `temporary` must be in the same directory, and already written and synced.
 pub fn commit(temporary: &Path, path: &Path) -> io::Result<()> {
     fs::rename(temporary, path)?;
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
@@ -48,8 +48,8 @@ fn temporary_path(path: &Path) -> PathBuf {
     path.with_added_extension("tmp")
 }
 
-/// Creates an empty file. An existing one is unlinked first, because it may have another mode, and
-/// another user may have it open.
+/// Creates an empty file. An existing file is unlinked first, because it may have other
+/// permissions, and another user may have it open.
 fn create(path: &Path, mode: u32) -> io::Result<File> {
     let create = || File::options().write(true).create_new(true).mode(mode).open(path);
     match create() {

@@ -26,7 +26,8 @@ struct Refresher {
 }
 
 impl KeyRefresh {
-    /// Fetches the keys once. An unavailable provider is retried and does not keep the broker from starting.
+    /// Fetches the OAuth provider's signing keys, and starts the thread that refreshes them. If the
+    /// provider is unavailable, the broker still starts and the thread retries.
     pub(crate) fn start(
         scope: &Scope<'_>,
         validator: Arc<Validator>,

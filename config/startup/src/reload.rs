@@ -28,7 +28,7 @@ struct Shared {
 struct Entry {
     credential: Credential,
     reloads: u64,
-    /// Why the last reload failed, so that the previous credentials are still in use.
+    /// The error of the last reload, if it failed. The previous credentials then stay in use.
     problem: Option<String>,
 }
 
@@ -51,7 +51,8 @@ impl Reloader {
     }
 
     /// Watches a key store and trust store for changes, replacing any registered under `name`.
-    /// `trial` is an extra check for stores that servers use to connect to each other.
+    /// `trial` is an extra validation of the stores, for those that servers use to connect to each
+    /// other.
     pub fn watch(&self, name: &str, stores: &Stores, trial: Option<Trial>) {
         if let Some(warning) = stores.warning().or_else(|| stores.check(trial?).err()) {
             tracing::warn!("{name}: {warning}");

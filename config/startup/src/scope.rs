@@ -52,8 +52,9 @@ impl<'a> Scope<'a> {
         if listener.security_protocol.has_sasl() { scope.own_client_auth() } else { scope }
     }
 
-    /// Drops `ssl.principal.mapping.rules` and an unprefixed `ssl.client.auth`, because they apply
-    /// only to Kafka listeners with the SSL security protocol (KIP-684).
+    /// Removes `ssl.principal.mapping.rules` from this listener's settings, and also
+    /// `ssl.client.auth` unless it has the listener's prefix. In Kafka, these apply only to
+    /// listeners with the SSL security protocol (KIP-684).
     pub(crate) fn own_client_auth(mut self) -> Self {
         self.properties.remove("ssl.principal.mapping.rules");
         if self.settings.listener_override(self.listener, "ssl.client.auth").is_none() {
@@ -82,8 +83,9 @@ impl<'a> Scope<'a> {
         parsed.map_err(|error| self.error(key, error, UnsupportedMechanism::SUGGESTION))
     }
 
-    /// The options of a mechanism's login module. Kafka reads `sasl.jaas.config` only with a
-    /// mechanism prefix, so without one it applies only if the JAAS file lacks that module.
+    /// The JAAS options of a SASL mechanism's login module. Kafka ignores a `sasl.jaas.config` that
+    /// has no mechanism prefix, so Janus uses such a value only if the JAAS file has no entry for
+    /// the mechanism.
     pub(crate) fn jaas_options(
         &self,
         mechanism: Mechanism,

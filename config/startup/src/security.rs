@@ -31,7 +31,8 @@ pub struct Security {
     pub zookeeper: tls::ZooKeeperSecurity,
     /// The TLS connector for connections to other brokers.
     pub inter_broker_tls: Option<Connector>,
-    /// The SASL login to other brokers. If `None`, only the cluster secret authenticates this one.
+    /// The SASL credentials with which this broker connects to other brokers. If `None`, it
+    /// authenticates with the cluster secret only.
     pub inter_broker_login: Option<Login>,
     pub reloader: Reloader,
     metrics: Option<Acceptor>,

@@ -8,7 +8,8 @@ const AUTHORIZER: &str = "authorizer.class.name=kafka.security.authorizer.AclAut
 const PLAIN: &str =
     "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"hunter2\";";
 
-/// Loads a broker's first listener. Settings are variables if they start with `KAFKA_`, and else overrides.
+/// Loads a broker's first listener. An entry of `settings` that starts with `KAFKA_` is passed as
+/// an environment variable, and any other as an `--override`.
 fn load(settings: &[&str]) -> Result<(Security, ListenerSecurity), ConfigErrors> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(

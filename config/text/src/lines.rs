@@ -20,7 +20,7 @@ pub struct Lines<R> {
     is_exhausted: bool,
     declared: Option<Encoding>,
     utf16: Option<Decoder>,
-    /// The UTF-16 input is invalid right after `buffer`.
+    /// Whether the UTF-16 decoder found invalid input right after the data in `buffer`.
     is_malformed: bool,
     /// Buffered input, with UTF-16 already converted to UTF-8. The unread part begins at `start`.
     buffer: Vec<u8>,
@@ -147,7 +147,8 @@ impl<R: Read> Lines<R> {
             self.buffer.extend_from_slice(&chunk[..length]);
             return Ok(true);
         };
-        // Two bytes of UTF-16 become at most three of UTF-8.
+        // Twice the chunk size is enough for the output, because two bytes of UTF-16 decode to at
+        // most three bytes of UTF-8.
         let mut decoded = [0; 2 * CHUNK_BYTES];
         let (result, _, written) = decoder.decode_to_utf8_without_replacement(
             &chunk[..length],

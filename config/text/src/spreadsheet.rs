@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
-/// The content of a cell, with an apostrophe in front if a spreadsheet would take it for a formula.
-/// Numbers stay numbers. The result is not quoted: pass it to a CSV writer, or use [`csv_row`].
+/// Makes `text` safe for a CSV cell: prefixes an apostrophe if a spreadsheet would evaluate it as a
+/// formula. Numbers are left unchanged. The result is not quoted: pass it to a CSV writer, or use
+/// [`csv_row`].
 pub fn csv_cell(text: &str) -> Cow<'_, str> {
     let is_formula = text.starts_with(['\t', '\r'])
         || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);

@@ -22,7 +22,8 @@ pub fn escape_bytes(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// Escapes the unsafe characters that JSON allows in strings. The document keeps its value.
+/// Escapes terminal control characters that JSON allows in strings. The result parses to the same
+/// JSON value.
 pub fn escape_json(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len());
     for character in json.chars() {
@@ -34,7 +35,8 @@ pub fn escape_json(json: &str) -> String {
     escaped
 }
 
-/// Control characters, and those that break a line, reorder it or are invisible in it.
+/// Whether `character` is unsafe to print: a control character, a line separator, a bidirectional
+/// override or an invisible character.
 fn is_unsafe(character: char) -> bool {
     character.is_control()
         || matches!(

@@ -1,7 +1,7 @@
-//! Access control on the controller: the roles of peers, and the ACLs and mutation quota of
-//! forwarded clients.
+//! Access control on the controller: checks the role of each calling server, and the ACLs and
+//! mutation quota of clients whose requests a broker forwards.
 //!
-//! The forwarding broker has already authorized its client, but its ACLs may be outdated.
+//! The forwarding broker has already authorized its client, but the broker's ACLs may be outdated.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -206,8 +206,8 @@ impl AccessControl {
         Ok(())
     }
 
-    /// How many partitions a command would create or delete. One that fails, or that was resent,
-    /// costs nothing.
+    /// How many partitions a command would create or delete, which is its cost against the mutation
+    /// quota. Zero if the command would fail, or is a retry of one that was already applied.
     fn mutated_partitions(&self, image: &ClusterImage, command: &Command) -> usize {
         if !matches!(
             command,
@@ -226,8 +226,8 @@ impl AccessControl {
     }
 }
 
-/// Whether `peer` may submit `command`. A server acts only under its own id. Brokers also submit
-/// the administrative commands of their clients.
+/// Whether `peer` may submit `command`. A server may submit commands about itself only with its own
+/// node ID. Brokers may also submit administrative commands for their clients.
 fn may_submit(peer: Peer, command: &Command) -> bool {
     let is = |role, node_id| peer == Peer { role, node_id };
     match command {

@@ -1,7 +1,8 @@
-//! Fills an empty store with the metadata of an adopted KRaft cluster.
+//! Imports the metadata of a KRaft cluster that `janus adopt` migrated into the empty metadata
+//! store.
 //!
-//! Each controller has the metadata of the Kafka voter that it replaces, and that voter may have
-//! been behind. So only a controller with the newest copy imports it.
+//! Each Janus controller has a copy of the metadata of the Kafka voter that it replaces, and that
+//! voter may have lagged. So only a controller with the newest copy runs the import.
 
 use std::path::Path;
 use std::time::Duration;

@@ -13,13 +13,14 @@ use metadata::{
     BATCH_BYTES_MAX, ClusterImage, Command, ControlError, ControllerEpoch, Offset, Outcome, Record,
 };
 
-/// The maximum number of commands in one batch. A restarted broker with 100,000 partitions needs an
-/// ISR change for each. Deciding 1000 takes a few milliseconds, about as long as a commit.
+/// The maximum number of commands in one batch. Large batches occur when a broker restarts and each
+/// of its partitions needs an ISR change. Processing 1000 commands takes a few milliseconds, about
+/// as long as one commit.
 pub const BATCH_COMMANDS_MAX: usize = 1000;
 
-/// A command whose records exceed the store's batch limit is committed in parts of this size.
-/// Brokers receive each part while the next is being committed, so most partitions get a new leader
-/// sooner after a broker failure.
+/// The size of each commit when a command's records exceed the metadata store's batch limit and
+/// must be split. Brokers receive each part while the next is being committed, so most partitions
+/// get a new leader sooner after a broker failure.
 const PART_BYTES: usize = 128 << 10;
 
 /// The commands of one caller. They are processed in order, succeed or fail independently, and may
@@ -27,11 +28,11 @@ const PART_BYTES: usize = 128 << 10;
 #[derive(Debug)]
 pub struct Request {
     commands: Vec<Command>,
-    /// The highest `janus.version` that the caller supports.
+    /// The highest `janus.version` feature level that the caller supports.
     sender: Level,
     /// The caller's name, for the audit log.
     requester: Option<String>,
-    /// The outcomes of the commands decided so far.
+    /// The results of the commands that have been processed so far, in request order.
     outcomes: Vec<Outcome>,
     /// How many of `outcomes` are committed. The rest belong to a batch that the metadata store may
     /// still reject.
@@ -66,7 +67,7 @@ impl Request {
         )
     }
 
-    /// Creates a request of the controller itself, which gets no response.
+    /// Creates a request that the controller issues itself. No response is sent for it.
     pub fn internal(command: Command) -> Self {
         Self {
             commands: vec![command],
@@ -78,7 +79,7 @@ impl Request {
         }
     }
 
-    /// Marks the request as coming from a build that supports `janus.version` up to `sender`.
+    /// Records that the caller supports the `janus.version` feature level only up to `sender`.
     pub fn sent_by(self, sender: Level) -> Self {
         Self { sender, ..self }
     }
@@ -149,8 +150,8 @@ impl Batch {
     /// Turns commands from the front of the queue into metadata records, until the batch is full or
     /// has `commands_max` commands.
     ///
-    /// Commands see each other's effects. For each command, `decide` returns any records to commit
-    /// before it, and the command's own outcome.
+    /// Each command sees the effects of the previous ones. `decide` evaluates one command. It
+    /// returns any records that must be committed before the command, and the command's result.
     pub fn assemble(
         image: &ClusterImage,
         queue: &mut VecDeque<Request>,
@@ -244,9 +245,9 @@ impl RemainingRecords {
     }
 }
 
-/// Applies a record unless it is a no-op, and returns whether it was applied. No-ops are common and
-/// should not wait for a commit: all brokers register again with a new controller, and a caller
-/// that got no response creates an existing topic again.
+/// Applies a record to `image` unless it changes nothing, and returns whether it was applied.
+/// Skipping such records saves a commit in common cases: brokers register again after a controller
+/// failover, and clients retry a topic creation that already succeeded.
 fn apply(image: &mut ClusterImage, record: &Record) -> bool {
     let is_change = match record {
         Record::Broker(it) => image.brokers.get(&it.id).is_none_or(|known| **known != *it),
@@ -276,7 +277,8 @@ pub fn requeue(queue: &mut VecDeque<Request>, finished: Vec<Request>, reason: &s
     if count == 1 { 0 } else { count }
 }
 
-/// Rejects a record above the batch limit: it cannot be split, so every attempt would fail.
+/// Fails if a single record exceeds the metadata store's batch size limit. A record cannot be
+/// split, so it could never be committed.
 fn reject_oversized_records(records: Vec<Record>) -> Outcome {
     let largest = records.iter().map(codec::encoded_len).max().unwrap_or(0);
     if largest + BATCH_OVERHEAD_BYTES > BATCH_BYTES_MAX {

@@ -1,8 +1,8 @@
-//! Tracks the broker ports at which a refused connection means that the broker's process has
-//! exited.
+//! Tracks which broker ports this controller can reach, so that a refused connection can be taken
+//! to mean that the broker's process has exited.
 //!
 //! A firewall also refuses connections. So a refusal counts only at a port that this controller has
-//! connected to before. Standbys connect in advance, to be ready when they take over.
+//! connected to before. Standby controllers connect in advance, to be ready when they take over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -36,8 +36,9 @@ impl BrokerPorts {
         Self { inter_broker_listener, mapped, ..Self::default() }
     }
 
-    /// Updates the set of brokers whose ports are checked. A newly fenced broker's ports are no
-    /// longer considered reachable, so a new firewall rule causes at most one mistaken fencing.
+    /// Updates the set of brokers whose ports are probed. When a broker is fenced, its ports are no
+    /// longer recorded as reachable. A new firewall rule that refuses probes therefore gets a
+    /// running broker fenced at most once.
     pub(crate) fn track(&self, image: &ClusterImage) {
         if *self.brokers.borrow() != image.brokers {
             let before = self.brokers.send_replace(image.brokers.clone());
@@ -91,8 +92,9 @@ impl BrokerPorts {
         }
     }
 
-    /// The inter-broker listener, or all listeners if its name is unknown: an address that is
-    /// advertised for clients may refuse the controller while the broker runs.
+    /// Selects the listeners to probe: the inter-broker listener, or all listeners if the broker
+    /// has none with that name. A client listener is less reliable, because it may refuse the
+    /// controller's connections while the broker runs.
     pub(crate) fn listeners<'a>(&self, listeners: &'a [Listener]) -> &'a [Listener] {
         let named = listeners.iter().find(|it| it.name == self.inter_broker_listener);
         named.map_or(listeners, slice::from_ref)

@@ -1,5 +1,5 @@
-//! The response to `/can-stop`, which tells whether this controller can be stopped safely. The
-//! other controllers are queried, because a standby does not know their state.
+//! Handles the `/can-stop` endpoint, which reports whether this controller can be stopped safely.
+//! It queries the other controllers, because a standby does not track their state.
 
 use std::time::Duration;
 
@@ -34,8 +34,8 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
         .map_or(Ok(()), |it| Err(it.to_string()))
 }
 
-/// Whether controller `id` reports that it is a voter and that a controller is active. This is
-/// false after a disk replacement, because its empty log lists no voters.
+/// Whether controller `id` reports that it is a voter and that some controller is active. A
+/// controller whose disk was just replaced does not, because its empty raft log lists no voters.
 async fn follows_active(peers: Peers, id: ControllerId) -> bool {
     let Ok(mut client) = peers.connect(id).await else { return false };
     let request =

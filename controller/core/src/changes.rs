@@ -1,5 +1,5 @@
-//! Audit log lines for requested changes: one line per change. Many changes of one request share a
-//! line only if they cannot destroy data.
+//! Formats the controller's audit log, with one line per requested change. If a request makes many
+//! changes that cannot destroy data, they are summarized in one line.
 
 use std::fmt::Write;
 
@@ -12,12 +12,14 @@ use metadata::{Command, Outcome, Record};
 const LINES_MAX: usize = 10;
 /// How many individual changes are named in an audit log line that summarizes many.
 const NAMED: usize = 3;
-/// The maximum number of configuration keys in one line. No topic or broker has as many.
+/// The maximum number of config keys in one audit log line. It exceeds the number of keys that any
+/// topic or broker has.
 const KEYS_MAX: usize = 1_000;
 /// Configuration values are truncated to this many characters.
 const VALUE_CHARS_MAX: usize = 100;
 
-/// A change in three parts: "created topic", "orders", ", partitions: 3".
+/// One change to write to the audit log. For example, `action` is "created topic", `name` is
+/// "orders" and `details` is ", partitions: 3".
 #[derive(Debug, PartialEq)]
 struct Change {
     action: &'static str,

@@ -1,8 +1,8 @@
 //! Runs the active controller whenever this process is elected.
 //!
-//! The driver waits until the store reports that this controller is elected, loads the image, and
-//! passes it to a `Term`, which serves until the epoch ends. Each term starts from what is in the
-//! store.
+//! The driver waits until the metadata store reports that this controller is elected. It then loads
+//! the metadata image and passes it to a `Term`, the event loop that serves until the controller
+//! epoch ends. Each `Term` starts from the store's contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,8 +36,8 @@ use crate::watch::{Connections, Publication, Snapshot};
 
 /// The backoff before reloading a store that was unavailable.
 const RELOAD_DELAY: Duration = Duration::from_millis(200);
-/// The initial backoff before reloading a store that failed the identity check (for example an
-/// outdated one), in case an operator has repaired it.
+/// The initial backoff before reloading a metadata store that was rejected as outdated or otherwise
+/// inconsistent. It is reloaded in case an operator has repaired it.
 const RECHECK_BACKOFF: Duration = Duration::from_millis(500);
 const RECHECK_BACKOFF_MAX: Duration = Duration::from_secs(4);
 
@@ -52,10 +52,11 @@ pub struct Options {
     pub pinned_features: Levels,
     pub defaults: Defaults,
     pub access: AccessOptions,
-    /// Whether to probe a broker whose stream closed, and fence it if its port refuses connections
-    /// (`janus.fence.on.process.death`).
+    /// Whether to probe a broker whose metadata stream has closed, and fence it if its port refuses
+    /// connections (`janus.fence.on.process.death`).
     pub fence_on_process_death: bool,
-    /// Probe brokers that do not connect to a new controller (`janus.probe.brokers.on.takeover`).
+    /// Whether a newly active controller probes the ports of brokers that do not connect to it, to
+    /// detect those that have exited (`janus.probe.brokers.on.takeover`).
     pub probe_on_takeover: bool,
     /// The settings of automatic preferred leader elections, or `None` if
     /// `auto.leader.rebalance.enable` is false.
@@ -107,13 +108,13 @@ pub struct Driver {
     pub store_guard: Arc<StoreGuard>,
     pub ports: Arc<BrokerPorts>,
     pub metrics: Arc<Metrics>,
-    /// The progress of the mode switch.
+    /// The progress of a switch between ZooKeeper mode and raft mode.
     pub switch: Arc<Progress>,
 }
 
 impl Driver {
-    /// Leads in every epoch in which this controller is elected. Returns when the store or all
-    /// request senders are dropped. Cancellation safe.
+    /// Acts as the active controller each time this controller is elected. Returns when the
+    /// metadata store or all request senders are dropped. Cancellation safe.
     pub async fn run(mut self) -> Result<(), ForeignStore> {
         let mut leadership = self.store.leadership();
         let mut fenced = None;
@@ -150,8 +151,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Waits until this controller is elected in an epoch other than `fenced`. Requests that arrive
-    /// meanwhile are dropped, which tells their senders that it is not active.
+    /// Waits until this controller is elected in an epoch other than `fenced`, in which it can no
+    /// longer write. Requests that arrive meanwhile are dropped, which signals to their senders
+    /// that this controller is not active.
     async fn elected(
         &mut self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -176,9 +178,9 @@ impl Driver {
         }
     }
 
-    /// Acts as the active controller in `epoch`. If the store conflicts with metadata seen earlier,
-    /// this controller stays the leader but serves nothing, so that a controller that is unaware of
-    /// the conflict cannot take over.
+    /// Acts as the active controller in `epoch`. If the metadata store is inconsistent with
+    /// metadata that servers have seen before, this controller keeps the leadership but serves no
+    /// requests. Resigning could elect a controller that has not detected the inconsistency.
     async fn lead_when_admitted(
         &mut self,
         epoch: ControllerEpoch,
@@ -195,8 +197,8 @@ impl Driver {
             }
             self.publication.withdraw();
             let StepDown::Rejected(conflict) = &ended else { return ended };
-            // Report the metadata store conflict only if it recurs on a retry. The first one may
-            // only mean that this controller has just lost its leadership.
+            // Report that the metadata store is inconsistent only if a retry finds it so again. The
+            // first failed check may only mean that this controller has just lost its leadership.
             if backoff > RECHECK_BACKOFF {
                 self.store_guard.halt(conflict);
             }
@@ -208,8 +210,9 @@ impl Driver {
         }
     }
 
-    /// Loads the metadata for `epoch`. Any adopted KRaft metadata is imported first, because
-    /// brokers with Kafka's logs would make an empty store fail the identity check.
+    /// Loads the metadata for `epoch`. After a migration from KRaft, first imports Kafka's metadata
+    /// into the empty store. Otherwise the store would be rejected for being empty although the
+    /// brokers have logs.
     async fn load(&self, epoch: ControllerEpoch) -> Result<(Offset, ClusterImage), CommitError> {
         let (offset, image) = self.store.load().await?;
         if let Bootstrap { peers: Some(peers), adopted: Some(adopted) } = &self.bootstrap
@@ -278,8 +281,9 @@ impl Driver {
 }
 
 impl Driver {
-    /// Evaluates `command` against `image`. Returns the records to commit first, which fence a
-    /// restarted broker's previous incarnation, and the command's own outcome.
+    /// Evaluates `command` against `image`. Returns records to commit before the command, and the
+    /// command's result. The extra records fence the previous incarnation when a restarted broker
+    /// registers.
     pub(crate) fn decide(&self, image: &ClusterImage, command: &Command) -> (Vec<Record>, Outcome) {
         let defaults = &self.options.defaults;
         let mut before = Vec::new();
@@ -301,8 +305,8 @@ impl Driver {
         (before, checked.and_then(|()| decide(defaults, &seen, command)))
     }
 
-    /// Whether a registration proves that the previous incarnation is dead: the old process has no
-    /// metadata stream, and the new one has the same ports.
+    /// Whether the registration `new` proves that the broker's previous process `old` has exited.
+    /// This is so if `old` has no open metadata stream and `new` uses the same addresses.
     fn is_replaced(&self, old: &Broker, new: &RegisterBroker) -> bool {
         let addresses = |listeners: &[Listener]| -> Vec<(String, u16)> {
             self.ports.listeners(listeners).iter().map(|it| (it.host.clone(), it.port)).collect()
@@ -315,14 +319,14 @@ impl Driver {
     }
 }
 
-/// The error for a metadata store that lacks the metadata that a mode switch or a recovery should
-/// have written to it.
+/// The error for a metadata store that is missing the metadata that a mode switch or a recovery
+/// should have copied into it.
 fn lacks_generation(epoch: ControllerEpoch) -> Conflict {
     ConflictKind::Empty.because(format!("it has no metadata of generation {}", epoch.generation))
 }
 
-/// Warns if the cluster's `min.insync.replicas` differs from this controller's configuration file,
-/// whose value applies only at the first start of a cluster.
+/// Warns if the cluster's `min.insync.replicas` differs from the value in this controller's
+/// configuration file. The file's value applies only at a cluster's first start.
 fn warn_of_overridden_min_isr(defaults: &Defaults, image: &ClusterImage) {
     let (own, config) =
         (defaults.min_insync_replicas, image.configs.get(&metadata::ConfigResource::BrokerDefault));

@@ -1,14 +1,17 @@
-//! Reports the commands and results of commits to the flight recorder and the log.
+//! Reports metadata commits to the server log and to the flight recorder (an in-memory event
+//! buffer).
 
 use imbl::ordmap::DiffItem;
 use metadata::{Broker, ClusterImage, Command};
 use recorder::{Cause, Event, record};
 use tracing::info;
 
-/// The maximum number of causes that the flight recorder lists for one commit.
+/// The maximum number of causes (the commands that led to a commit) that are listed in the commit's
+/// diagnostic event.
 const CAUSES_MAX: usize = 16;
 
-/// Adds `command` to the recorded causes of a commit, unless that cause is already listed.
+/// Adds `command` to the causes listed in a commit's diagnostic event, unless the same cause is
+/// already there.
 pub(crate) fn add_cause(causes: &mut Vec<Cause>, command: &Command) {
     let cause = cause_of(command);
     if causes.len() < CAUSES_MAX && !causes.contains(&cause) {

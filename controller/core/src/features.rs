@@ -1,8 +1,9 @@
 //! Tracks the build (release and supported feature levels) of each server, to finalize feature
 //! levels and to choose those of a new cluster.
 //!
-//! Builds travel in protobuf fields and stay in memory, because a record of them would itself need
-//! a new level. Every server registers again with each new active controller.
+//! Builds are sent in gRPC messages and kept only in memory, because storing them in a metadata
+//! record would itself require a new feature level. Every server registers again with each new
+//! active controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -33,13 +34,14 @@ pub(crate) fn from_wire(build: Option<grpc::Build>) -> Build {
 #[derive(Default)]
 pub struct Bootstrap {
     pub(crate) peers: Option<Peers>,
-    /// The metadata to import into an empty store, if the cluster is adopted from KRaft.
+    /// The metadata to import into an empty store, if the cluster was migrated from KRaft with
+    /// `janus adopt`.
     pub(crate) adopted: Option<AdoptedMetadata>,
 }
 
 impl Bootstrap {
-    /// Builds the command that sets a new cluster's feature levels. It uses the highest levels that
-    /// `pinned` and all responding controllers allow.
+    /// Builds the command that sets a new cluster's feature levels. It chooses the highest levels
+    /// that all responding controllers support, up to the limits in `pinned`.
     pub(crate) async fn command(&self, build: &Build, pinned: &Levels) -> Command {
         let mut level = build.max_level;
         if let Some(peers) = &self.peers {
@@ -62,7 +64,7 @@ pub(crate) struct Builds {
     /// The highest `janus.version` at which this controller would start a new cluster.
     pub(crate) bootstrap_level: Level,
     peers: Peers,
-    /// The incarnation id and build that each registered server last reported.
+    /// The incarnation ID and the software version that each registered server last reported.
     reported: Mutex<BTreeMap<Server, (Uuid, Build)>>,
 }
 
@@ -92,9 +94,9 @@ impl Builds {
     }
 
     /// Returns the highest feature level that each running server supports. A stopped server has no
-    /// report: it may return with another build.
+    /// report, because it may restart with a different release.
     ///
-    /// Controllers are asked directly, because they take part in the quorum before they register.
+    /// Controllers are queried directly, because they take part in the quorum before they register.
     pub(crate) async fn reports(
         &self,
         image: &ClusterImage,

@@ -1,11 +1,11 @@
-//! Leadership transfer: before this controller stops, and when brokers can reach only another
-//! controller.
+//! Transfers controller leadership: before this controller stops, and when brokers can reach only
+//! another controller.
 //!
-//! A controller that is partitioned from all brokers keeps its quorum, and would stay active
-//! indefinitely. It cannot distinguish this from all brokers being down. The other controllers can,
-//! because brokers that get no responses ask every controller which one is active. So leadership
-//! moves only to a controller that brokers have queried, and does not move while all brokers are
-//! down.
+//! An active controller that is partitioned from all brokers keeps its quorum, and would stay
+//! active indefinitely. It cannot distinguish this from all brokers being down. The other
+//! controllers can, because a broker that gets no responses asks every controller which one is
+//! active. So leadership moves only to a controller that has received such a query, and does not
+//! move while all brokers are down.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ use crate::quorum::StoreError;
 
 /// How long a leadership transfer waits for another controller to take over.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// The timeout for asking another controller whether brokers have queried it.
+/// The timeout for asking another controller whether brokers have recently contacted it in search
+/// of the active controller.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Handover {
@@ -61,7 +62,8 @@ impl Handover {
         self.leadership.borrow().leader == Some(self.peers.me)
     }
 
-    /// Finds a controller that brokers have recently queried for the active controller.
+    /// Finds another controller that brokers have recently contacted in search of the active
+    /// controller, which shows that they can reach it.
     async fn sought_by_brokers(&self) -> Option<ControllerId> {
         let mut queries = JoinSet::new();
         for id in self.peers.others() {

@@ -1,5 +1,5 @@
-//! Shares the [`Healer`], which reassigns the replicas of lost brokers, between the active
-//! controller and its gRPC service, and gives it a clock.
+//! Wraps the [`Healer`], which reassigns the replicas of lost brokers. The wrapper adds a clock,
+//! and lets the controller's event loop and its gRPC service share it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -24,8 +24,8 @@ impl Default for Healing {
 }
 
 impl Healing {
-    /// Resets the healer when this controller becomes active, because its state from an earlier
-    /// epoch is stale.
+    /// Resets the state of automatic replica reassignment when this controller becomes active,
+    /// because any state from an earlier epoch is stale.
     pub(crate) fn begin(&self) {
         *self.lock() = Healer::default();
     }

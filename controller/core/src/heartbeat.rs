@@ -15,13 +15,14 @@ use metadata::{BrokerId, ClusterImage, Offset};
 
 use crate::liveness::{Beat, BrokerProgress, HeartbeatAction, Sessions};
 
-/// Wraps [`Sessions`] with a clock and a lock, which is only held briefly.
+/// Tracks broker heartbeat sessions for concurrent tasks. It wraps [`Sessions`] with a clock and a
+/// lock, which is only held briefly.
 #[derive(Debug)]
 pub struct Heartbeats {
     started: Instant,
     sessions: Mutex<Sessions>,
-    /// The brokers that hold a lease (a znode) in the store, or `None` in a mode without such
-    /// leases.
+    /// The brokers that have an ephemeral znode in ZooKeeper. `None` in raft mode, where liveness
+    /// depends only on heartbeats.
     lease_holders: watch::Receiver<Option<BTreeSet<BrokerId>>>,
     live: watch::Sender<BTreeSet<BrokerId>>,
     all_silent: Notify,
@@ -60,15 +61,16 @@ impl Heartbeats {
         match pending::<Infallible>().await {}
     }
 
-    /// Resets the sessions from the image of a new active controller.
+    /// Starts a new heartbeat session for every unfenced broker in `image`. Called when this
+    /// controller becomes active.
     pub fn begin(&self, image: &ClusterImage, offset: Offset) {
         let mut sessions = self.lock();
         sessions.begin(image, offset, self.now_ms());
         self.publish(&sessions);
     }
 
-    /// Renews the session of the broker, whose registration is in the image at `offset`. See
-    /// [`Sessions::beat`].
+    /// Renews a broker's session on a heartbeat. `offset` is that of the metadata image against
+    /// which its broker epoch was checked. See [`Sessions::beat`] for the result.
     pub fn beat(&self, beat: &Beat, offset: Offset) -> Option<u64> {
         let mut sessions = self.lock();
         let was_exempt = !sessions.requires_store_lease(beat.id);
@@ -79,8 +81,8 @@ impl Heartbeats {
         revived
     }
 
-    /// Records that any fencing caused by the broker's session expiry is committed, so its
-    /// heartbeat responses need no longer wait. See [`Sessions::decided`].
+    /// Stops delaying the heartbeat responses of a broker that returned after its session expired.
+    /// Call it once any fencing caused by that expiry is committed. See [`Sessions::decided`].
     pub fn decided(&self, id: BrokerId, revival: u64) {
         self.lock().decided(id, revival);
     }
@@ -109,7 +111,8 @@ impl Heartbeats {
         self.publish(&sessions);
     }
 
-    /// Waits until a session expires at a time when no broker at all is sending heartbeats.
+    /// Waits until a broker's session expires while no broker is sending heartbeats. This suggests
+    /// that this controller is partitioned from the brokers.
     pub async fn all_silent(&self) {
         self.all_silent.notified().await;
     }
@@ -137,7 +140,8 @@ impl Heartbeats {
         self.lock().action(beat, image, live)
     }
 
-    /// Records that the broker's leaderships were moved in the image at `offset`.
+    /// Records that controlled shutdown moved the broker's partition leaderships at metadata offset
+    /// `offset`.
     pub fn shutdown_began(&self, id: BrokerId, broker_epoch: i64, offset: Offset) {
         self.lock().shutdown_began(id, broker_epoch, offset);
     }

@@ -1,21 +1,22 @@
-//! Broker liveness from heartbeats, and the action that each heartbeat requires. The caller passes
-//! in the time.
+//! Tracks broker liveness from heartbeats, and determines the action that each heartbeat requires.
+//! The caller passes in the time.
 //!
 //! A session belongs to one registration (broker id and epoch). Sessions restart when a controller
 //! takes over, because heartbeat times are not persisted. They are the controller's only soft
-//! state: everything else is in the image.
+//! state: everything else is in the metadata image.
 //!
-//! If no broker is sending heartbeats, this controller may be the one that is partitioned. Expiring
-//! sessions are then extended by one heartbeat interval, during which another controller may take
-//! over (`handover`).
+//! If no broker is sending heartbeats, this controller may itself be partitioned from them.
+//! Expiring sessions are then extended by one heartbeat interval, during which another controller
+//! may take over (see `handover`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::switch::FIRST_GENERATION;
 use metadata::{Broker, BrokerId, ClusterImage, Offset, ReplicaState};
 
-/// A timer that fires this late indicates that the process was paused. It could not receive
-/// heartbeats then, so brokers get one more heartbeat interval.
+/// If a session's expiry is processed more than this many milliseconds late, the controller process
+/// is assumed to have been paused. It could not receive heartbeats then, so the session is extended
+/// by one heartbeat interval.
 const STALL_MS: u64 = 250;
 
 /// The fields of a heartbeat that affect liveness.
@@ -23,13 +24,14 @@ const STALL_MS: u64 = 250;
 pub struct Beat {
     pub id: BrokerId,
     pub broker_epoch: i64,
-    /// Offset of the newest image that the broker has applied; `None` if that was published by an
-    /// earlier controller.
+    /// The offset of the newest metadata image that the broker has applied. `None` if an earlier
+    /// controller published that image.
     pub applied: Option<Offset>,
-    /// The broker is not ready to serve.
+    /// Whether the broker asks to be fenced, because it is not ready to serve.
     pub want_fence: bool,
     pub want_shutdown: bool,
-    /// The broker's disk is full, so it should lead only partitions that no other broker can lead.
+    /// Whether the broker's disk is full. If so, it should lead only partitions that no other
+    /// broker can lead.
     pub read_only: bool,
 }
 
@@ -40,7 +42,8 @@ pub enum HeartbeatAction {
     Unfence,
     Fence,
     BeginControlledShutdown,
-    /// All active brokers have seen the leadership changes: fence the broker and let it shut down.
+    /// Fence the broker and let it shut down. All active brokers have applied the leader changes of
+    /// its controlled shutdown.
     Leave,
 }
 
@@ -59,10 +62,11 @@ pub struct Sessions {
     timeout_ms: u64,
     heartbeat_interval_ms: u64,
     sessions: BTreeMap<BrokerId, Session>,
-    /// Counts the renewals of expired broker sessions, to give each renewal a unique number.
+    /// How many times a broker has sent a heartbeat after its session expired. The count gives each
+    /// such session renewal a unique ID.
     revivals: u64,
-    /// Whether the cluster has switched between ZooKeeper and raft. If so, a broker may still rely
-    /// on a lease from the previous mode's controller.
+    /// Whether the cluster has ever switched between ZooKeeper mode and raft mode. If so, a broker
+    /// may still rely on a session that the previous mode's controller granted.
     has_switched: bool,
 }
 
@@ -73,12 +77,12 @@ struct Session {
     expires_at_ms: u64,
     /// Whether this controller has received a heartbeat in this session.
     has_heartbeat: bool,
-    /// Whether the session was extended by one heartbeat interval since the broker's last
-    /// heartbeat. It gets only one such extension.
+    /// Whether this session's expiry was postponed by one heartbeat interval, because the
+    /// controller seemed paused or partitioned. This happens at most once between two heartbeats.
     extended: bool,
     alive: bool,
-    /// The number of the latest renewal of this session after an expiry. While it is set, heartbeat
-    /// responses wait for pending commits, which may fence the broker.
+    /// Set to a unique ID when a heartbeat renews this session after it expired. While it is set,
+    /// heartbeat responses wait for pending commits, because one of them may fence the broker.
     revived: Option<u64>,
     /// A metadata offset at or after the broker's registration. The broker is caught up once it has
     /// applied this offset.
@@ -126,13 +130,13 @@ impl Sessions {
         }
     }
 
-    /// Renews a broker's session. The caller has checked the broker epoch against the image at
-    /// `offset`.
+    /// Renews a broker's session. The caller has checked the broker epoch against the metadata
+    /// image at `offset`.
     ///
-    /// If the session had expired, returns a number that identifies this renewal. A pending commit
-    /// may then fence the broker, so the caller must wait for pending commits before it responds,
-    /// and pass the number to [`Sessions::decided`]. Until then, later heartbeats also return a
-    /// number, because their responses must wait too.
+    /// If the session had expired, returns an ID for this renewal. A pending commit may be about to
+    /// fence the broker, so the caller must wait for pending commits before it responds, and then
+    /// pass the ID to [`Sessions::decided`]. Until then, later heartbeats also return an ID,
+    /// because their responses must also wait.
     pub fn beat(&mut self, beat: &Beat, offset: Offset, now_ms: u64) -> Option<u64> {
         let known = self.sessions.get(&beat.id).map(|session| session.broker_epoch);
         if known != Some(beat.broker_epoch) {
@@ -154,8 +158,9 @@ impl Sessions {
         session.revived
     }
 
-    /// Records that any fencing caused by the broker's session expiry is committed, so its
-    /// heartbeat responses need no longer wait. `revival` is the result of [`Sessions::beat`].
+    /// Stops delaying the heartbeat responses of a broker that returned after its session expired.
+    /// Call it once any fencing caused by that expiry is committed. `revival` is the ID that
+    /// [`Sessions::beat`] returned.
     pub fn decided(&mut self, id: BrokerId, revival: u64) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.revived = session.revived.filter(|last| *last != revival);
@@ -189,9 +194,9 @@ impl Sessions {
         alive.all(|session| now_ms - session.last_heartbeat_ms > 2 * self.heartbeat_interval_ms)
     }
 
-    /// Whether the broker is alive only while its ZooKeeper registration exists. After a mode
-    /// switch, this applies only once the broker has sent a heartbeat to this controller. Until
-    /// then, the lease that the previous controller granted may still be valid.
+    /// Whether the broker needs its ephemeral znode in ZooKeeper to count as alive. After a switch
+    /// from raft mode, it does not until it has sent this controller a heartbeat. Until then, the
+    /// session that the previous controller granted may still be valid.
     pub fn requires_store_lease(&self, id: BrokerId) -> bool {
         !self.has_switched || self.sessions.get(&id).is_none_or(|session| session.has_heartbeat)
     }
@@ -213,7 +218,8 @@ impl Sessions {
         self.sessions.get(&id).is_some_and(|it| it.has_heartbeat && since_ms < it.last_heartbeat_ms)
     }
 
-    /// The progress of the live brokers that have sent a heartbeat.
+    /// How far each live broker has applied the metadata. Omits brokers that have not sent this
+    /// controller a heartbeat yet.
     pub fn progress(&self, now_ms: u64) -> Vec<BrokerProgress> {
         let live = self.sessions.iter().filter(|(_, it)| it.alive && it.has_heartbeat);
         Vec::from_iter(live.map(|(id, it)| BrokerProgress {
@@ -233,7 +239,8 @@ impl Sessions {
         self.sessions.get(&id).is_some_and(|session| session.applied >= Some(session.registered_at))
     }
 
-    /// Records that the broker's leaderships were moved in the image at `offset`.
+    /// Records that controlled shutdown moved the broker's partition leaderships at metadata offset
+    /// `offset`.
     pub fn shutdown_began(&mut self, id: BrokerId, broker_epoch: i64, offset: Offset) {
         if let Some(session) = self.sessions.get_mut(&id)
             && session.broker_epoch == broker_epoch
@@ -250,7 +257,8 @@ impl Sessions {
         live: &BTreeSet<BrokerId>,
     ) -> HeartbeatAction {
         let Some(broker) = image.brokers.get(&beat.id) else { return HeartbeatAction::Nothing };
-        // In ZooKeeper mode the broker also needs its znode, or it would be fenced again at once.
+        // Unfence a broker only if it has caught up and counts as live. In ZooKeeper mode, a broker
+        // without its ephemeral znode is not live, and would be fenced again at once.
         let is_ready = || self.is_caught_up(beat.id) && live.contains(&beat.id);
         match beat {
             Beat { want_shutdown: true, .. } if broker.fenced => HeartbeatAction::Leave,
@@ -271,8 +279,8 @@ impl Sessions {
         let Some(shutdown_at) = self.sessions.get(&broker.id).and_then(|it| it.shutdown_at) else {
             return HeartbeatAction::BeginControlledShutdown;
         };
-        // Delay the shutdown until all live, active brokers know the new partition leaders. A dead
-        // broker delays it only until that broker's session expires.
+        // Delay the shutdown until all live, active brokers have applied the metadata with the new
+        // partition leaders. A dead broker delays it only until that broker's session expires.
         let known_to_all = self
             .sessions
             .iter()

@@ -121,7 +121,8 @@ impl Reader {
         loop {
             let (is_last, sent_us) = (self.is_ending.load(Ordering::Relaxed), self.clock.now_us());
             if let Ok(Ok(mut page)) = timeout(READ_TIMEOUT, self.read(address, cursor)).await {
-                // Ignore an overflow on the first read: the overwritten events predate this repeat.
+                // Ignore a buffer overflow on the first read, because the overwritten events were
+                // recorded before this repetition of the experiment began.
                 page.overflowed &= !processes.is_empty();
                 page.events
                     .retain(|it| it.event.partition().is_none_or(|it| *it.topic == self.topic));

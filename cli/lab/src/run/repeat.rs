@@ -1,5 +1,5 @@
-//! One repeat: applies a steady load, injects faults, waits for recovery, then reads back and
-//! verifies all records.
+//! Runs one repetition (a "repeat") of an experiment: applies a steady load, injects faults, waits
+//! for recovery, then reads back and verifies all records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -42,15 +42,16 @@ use history::{FinalRead, History, Judgement};
 pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The extra time that a cluster gets to become healthy for each of `cluster.idle_partitions`.
 const HEALTH_TIMEOUT_PER_PARTITION: Duration = Duration::from_millis(2);
-/// The wait for a healthy cluster after a fault hit the wrong broker. It is short, because the lab
-/// does not restart that broker.
+/// How long to wait for a healthy cluster after a fault command stopped a broker other than its
+/// target. The wait is short, because the lab does not restart that broker.
 const BYSTANDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long clients may take to drain their backlog.
 const FLOW_TIMEOUT: Duration = Duration::from_secs(30);
-/// The producers have caught up when their oldest unacknowledged record is younger than this.
+/// The producers count as caught up when their oldest unacknowledged record is younger than this
+/// many milliseconds.
 const FLOWING_MS: u64 = 100;
-/// How long the workload keeps running after it has recovered, so that reports also cover that
-/// time.
+/// How long the workload keeps running after it recovers from the faults, so that reports also show
+/// normal operation afterwards.
 const AFTERWARDS: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The maximum number of examples kept for each kind of anomaly.
@@ -67,7 +68,8 @@ pub(super) struct Repeat<'a> {
     pub limits: Limits,
 }
 
-/// The observations of clients and checkers, from which the verdict is derived.
+/// What the clients and checkers observed in one repetition of an experiment. It determines whether
+/// the repetition passes.
 struct Evidence {
     /// The cluster's metadata mode (raft or ZooKeeper) before the first fault.
     mode: Option<Mode>,
@@ -85,15 +87,17 @@ struct Evidence {
     replicas_differ: Vec<String>,
     setup: Setup,
     conditions: Conditions,
-    /// Each partition's fault-induced stall of the operations that the experiment measures.
+    /// For each partition, the stall that the faults caused in the measured client operations, such
+    /// as writes. `None` if there was no stall.
     outages: Vec<Option<Silence>>,
     unobserved: Unobserved,
     elections: Elections,
 }
 
 impl Repeat<'_> {
-    /// Runs the repeat, and reports progress to `told`. An error means that there is nothing to
-    /// verify: the cluster was unhealthy beforehand, or the fault could not be injected.
+    /// Runs one repetition of the experiment, and reports progress to `told`. An error means that
+    /// there is nothing to verify: the cluster was unhealthy beforehand, or the fault could not be
+    /// injected.
     pub(super) async fn run(
         &self,
         told: &(dyn Fn(&str) + Sync),
@@ -124,7 +128,8 @@ impl Repeat<'_> {
         HEALTH_TIMEOUT + HEALTH_TIMEOUT_PER_PARTITION * self.experiment.cluster.idle_partitions
     }
 
-    /// The cluster's current mode, which an earlier repeat may have switched.
+    /// The cluster's current metadata mode (raft or ZooKeeper). An earlier repetition of the
+    /// experiment may have switched it.
     fn mode(&self) -> Option<Mode> {
         let mode = if self.system.needs_ensemble() { Mode::ZooKeeper } else { Mode::Raft };
         self.system.mode().map(|_| mode)
@@ -385,8 +390,8 @@ impl Repeat<'_> {
         let outage = outage.map(|(_, it)| it);
         let before_us =
             outage.map_or(0, |it| origin_us(faults, it).min(it.to_us).saturating_sub(it.from_us));
-        // End the acknowledgement chart after the stall that the fault caused, even if a later
-        // stall was longer.
+        // Find when the write stall that the fault caused ended. The report's acknowledgement chart
+        // ends shortly after that time, even if a later stall was longer.
         let writes_resumed = outage.filter(|_| self.experiment.measure == Measure::Writes);
         let writes_resumed_us = writes_resumed.or(write).map_or(fault_us, |it| it.to_us);
         let acks = &load.acknowledgements;
@@ -488,8 +493,9 @@ fn anomalies(evidence: &Evidence, checks: &Checks) -> Vec<Anomaly> {
         .collect()
 }
 
-/// The time from which an outage's failover phases are measured: the injection of the fault nearest
-/// to the outage's start. Among faults scheduled together, the first counts.
+/// The time from which the failover phases of an outage are measured: the injection time of the
+/// fault nearest to the outage's start. If several faults were scheduled for the same time, the
+/// earliest injection is used.
 fn origin_us(faults: &[Injected], outage: Silence) -> u64 {
     let before = faults.iter().filter(|it| !it.transient && it.at_us <= outage.to_us);
     match before.clone().min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {
@@ -522,7 +528,7 @@ pub(super) fn broken(fault: &Injected, seconds: &impl Fn(u64) -> f64) -> Broken 
     }
 }
 
-/// The details of the lost records.
+/// Describes the acknowledged records that were lost, for the report.
 fn offending(load: &LoadReport, said: &Said, fault_us: u64) -> Vec<Offending> {
     let missing = &load.verdict.missing;
     if missing.is_empty() {

@@ -15,8 +15,8 @@ use super::recording::Recording;
 const LEAD_IN_US: u64 = 1_000_000;
 /// The maximum number of events per timeline. Those nearest to the outage are kept.
 const EVENTS_MAX: usize = 60;
-/// The approximate number of replica states or heartbeats that a server's timeline keeps around the
-/// outage. The same number applies to the rest of the run.
+/// The approximate number of samples (replica states or heartbeats) that a server's timeline keeps
+/// for the time around the outage. As many again are kept for the rest of the run.
 const SAMPLES: u64 = 40;
 /// An event that repeats within this time is shown once.
 const REPETITION_MS: f64 = 1000.0;
@@ -124,7 +124,8 @@ impl Sources<'_> {
         }
     }
 
-    /// Downsamples to the last item of each interval, which preserves the last item before a stall.
+    /// Downsamples timestamped items for a timeline. Keeps the last item of each time interval, so
+    /// that the last item before a stall is preserved.
     fn thin<T>(&self, items: impl Iterator<Item = (u64, T)>) -> impl Iterator<Item = (f64, T)> {
         let outage_us = self.resumed_us.saturating_sub(self.fault_us);
         let near = self.fault_us.saturating_sub(outage_us / 5 + 100_000)

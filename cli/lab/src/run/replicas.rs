@@ -93,7 +93,7 @@ fn parting(
     format!("{partition} is missing on a broker")
 }
 
-/// The base offset of the batch that holds a byte.
+/// The base offset of the record batch that contains the byte at `position` in `log`.
 fn offset_at(log: &[u8], position: usize) -> i64 {
     let (mut at, mut offset) = (0, 0);
     while let Some(prefix) = log.get(at..at + BATCH_PREFIX_BYTES).filter(|_| at <= position) {
@@ -118,7 +118,7 @@ fn start_offset(folder: &Path) -> Option<i64> {
     segments(folder).ok()?.first()?.file_stem()?.to_str()?.parse().ok()
 }
 
-/// Opens a segment at its first batch that does not start below `from`.
+/// Opens a segment file, positioned at the first batch whose base offset is at least `from`.
 fn open_from(segment: &Path, from: Option<i64>) -> io::Result<File> {
     let mut file = File::open(segment)?;
     let Some(from) = from else { return Ok(file) };

@@ -20,7 +20,7 @@ pub struct Setup {
     pub controllers: Option<usize>,
     /// The number of ZooKeeper servers.
     pub zookeepers: Option<usize>,
-    /// The partition count of all topics.
+    /// The total number of partitions across all topics.
     pub cluster_partitions: Option<usize>,
     /// The partition count of the test topic.
     pub partitions: Option<usize>,
@@ -31,7 +31,8 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Queries the cluster. `keys` are the topic settings of the experiment.
+    /// Reads the cluster's size and the configuration of `topic`. `keys` are the topic config keys
+    /// that the experiment sets.
     pub(super) async fn read(system: &dyn System, topic: &str, keys: &[&str]) -> Self {
         let mut setup = Self::default();
         if let Ok(status) = system.status().await {

@@ -71,8 +71,8 @@ impl Supervisor {
     }
 
     pub(super) async fn begin_fault(&self, number: usize, signal: Signal) {
-        // Skip the fault if the application has already exited, because the restart would hide
-        // that.
+        // Skip the fault if the application has already exited on its own, because restarting it
+        // after the fault would hide that exit.
         if self.exit_status().is_some() {
             return;
         }
@@ -88,8 +88,9 @@ impl Supervisor {
         }
     }
 
-    /// Confirms that the signalled application exited, by waiting for its connections to close. The
-    /// signal misses a process that a daemon started, as in a container.
+    /// Confirms that the application exited after a signal, by waiting for its connections to
+    /// close. This is needed because the signal does not reach a process that a daemon started,
+    /// such as a container.
     async fn confirm_exit(&self) {
         let closed = async {
             while self.proxy.has_connections() {

@@ -1,8 +1,9 @@
-//! Follows a live switch between ZooKeeper mode and raft mode in the controllers' logs.
+//! Tracks the progress of a live switch between ZooKeeper mode and raft mode by reading the
+//! controllers' logs.
 //!
-//! A fault may have to hit during the switch's metadata freeze. That lasts about 50 ms, too short
-//! to query the controllers and then find the server to kill. So the logs are polled every
-//! millisecond, and the server is chosen in advance.
+//! Some faults must be injected while the switch has paused metadata changes. That pause lasts
+//! about 50 ms, too short to query the controllers and then find the server to kill. So the logs
+//! are polled every millisecond, and the server is chosen in advance.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -31,7 +32,7 @@ pub(super) struct Switch {
     /// The active controller before the switch.
     old: ServerId,
     logs: Vec<Log>,
-    /// The steps reached so far, each with the controller that logged it.
+    /// The steps of the mode switch reached so far, each with the controller that logged it.
     reached: Vec<(String, ServerId)>,
 }
 
@@ -44,8 +45,8 @@ struct Log {
 }
 
 impl Switch {
-    /// Starts tailing the logs. Call it just before the command runs. `old` is the active
-    /// controller.
+    /// Starts tailing the controllers' logs. Call this just before running `janus mode switch`.
+    /// `old` is the active controller.
     pub(super) fn begin(system: &dyn System, old: ServerId) -> Result<Self> {
         let servers = system.servers()?.into_iter().map(|(server, _)| server);
         let mut logs = Vec::new();
@@ -59,7 +60,7 @@ impl Switch {
         Ok(Self { kill_command: None, old, logs, reached: Vec::new() })
     }
 
-    /// Returns as soon as the switch has reached a step.
+    /// Waits until the controllers' logs show that the mode switch has reached `step`.
     pub(super) async fn reach(&mut self, step: SwitchStep) -> Result<()> {
         let word = step.to_string();
         let reached = async {
@@ -100,7 +101,8 @@ impl Switch {
     }
 }
 
-/// Extracts `frozen` from `[TIME] INFO Switch to generation 2, frozen: no decision ... (...)`.
+/// Extracts the name of the mode switch step from a controller log line: `frozen` from `[TIME] INFO
+/// Switch to generation 2, frozen: no decision ... (...)`.
 fn step_of(line: &str) -> Option<&str> {
     let (_, rest) = line.split_once(WORDS)?;
     let (_, rest) = rest.split_once(", ")?;

@@ -47,8 +47,8 @@ impl Targets<'_> {
         Ok(servers)
     }
 
-    /// Resolves one target. If another fault has just stopped its servers, waits for their
-    /// successors.
+    /// Resolves one fault target to servers. If another fault has just stopped those servers, waits
+    /// until others take over the role, such as a new leader.
     async fn look_for(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
         let deadline = Instant::now() + FIND_TIMEOUT;
         loop {

@@ -1,4 +1,5 @@
-//! The topics of a run: one test topic per repeat, and idle topics that make the cluster large.
+//! The topics of an experiment: one test topic per repetition, and idle topics that only raise the
+//! cluster's partition count.
 
 use std::time::Duration;
 
@@ -17,9 +18,10 @@ use crate::system::System;
 const NAME_LENGTH_MAX: usize = 100;
 /// The partition count of each idle topic, which exists only to make the cluster larger.
 const IDLE_TOPIC_PARTITIONS: u32 = 1000;
-/// How long the end of a repeat waits for its topic to be deleted.
+/// How long to wait for the test topic to be deleted at the end of a repetition.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of lookup attempts, because a broker that has just started may not know a topic yet.
+/// How many times to look up a topic before giving up. A broker that has just started may not have
+/// the topic's metadata yet.
 const LOOKUPS: u32 = 20;
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -50,15 +52,17 @@ impl Topics {
         format!("lab-{}-{repeat}-{:08x}", self.name, self.run)
     }
 
-    /// The names of the idle topics, which sort before every test topic. Janus fails partitions
-    /// over in name order, so the outage of the test topic includes the time for all of these.
+    /// The names of the idle topics, which carry no traffic and sort before every test topic. Janus
+    /// fails partitions over in name order, so the test topic's outage includes the failover of all
+    /// idle partitions.
     pub(super) fn idle(&self) -> Vec<String> {
         let numbers = 0..self.idle_partitions.div_ceil(IDLE_TOPIC_PARTITIONS);
         numbers.map(|number| format!("lab--idle-{:08x}-{number:04}", self.run)).collect()
     }
 
-    /// Creates the topics without traffic that make the cluster large. If one exists already,
-    /// elects its preferred leaders, because a broker that was killed earlier leads nothing.
+    /// Creates the idle topics, which only raise the cluster's partition count. For a topic that
+    /// already exists, runs a preferred leader election, because a broker that was killed earlier
+    /// has lost its leaderships.
     pub(super) async fn prepare_idle(&self, system: &dyn System) -> Result<()> {
         let mut left = self.idle_partitions;
         for name in self.idle() {

@@ -1,4 +1,4 @@
-//! Decides whether a repeat passed, failed, or has an unknown result.
+//! Decides whether one repetition of an experiment passed, failed, or has an unknown result.
 
 use client::words::plural;
 
@@ -27,7 +27,8 @@ pub(super) struct Weighing<'a> {
 }
 
 impl Weighing<'_> {
-    /// A violated guarantee fails the repeat. Missing evidence makes it unknown, never a pass.
+    /// Returns the result of one repetition of an experiment, with the reasons. A violated
+    /// guarantee is a failure. If observations are missing, the result is unknown, never a pass.
     pub(super) fn judge(&self) -> (Judgement, Vec<String>) {
         let is_permitted =
             |it: &Anomaly| it.kind == "duplicated" && self.guarantee == Guarantee::AtLeastOnce;
@@ -62,8 +63,8 @@ impl Weighing<'_> {
         broken.extend(self.stopped.iter().cloned());
         broken.extend(self.faults.iter().filter_map(|fault| fault.failed.clone()));
         let bystander = self.faults.iter().find_map(|fault| Some((fault, fault.bystander?)));
-        // Do not fail an unhealthy cluster if a fault command hit the wrong broker, which the lab
-        // cannot restore.
+        // A cluster that did not recover fails the experiment, unless a fault command stopped the
+        // wrong broker. The lab cannot restart such a broker.
         if let Some(error) = self.unhealthy.filter(|_| bystander.is_none()) {
             broken.push(format!("the cluster did not recover: {error:#}"));
         }
@@ -94,8 +95,8 @@ impl Weighing<'_> {
         if self.cut_off {
             open.push("the workload reached its record limit before the repeat ended".into());
         }
-        // Workload warnings also prevent a pass, such as a consumer that stalled although a new one
-        // can read all records.
+        // Warnings from the workload also make the result unknown. An example is a consumer that
+        // stalled although a new consumer can read all records.
         open.extend(self.remarks.iter().cloned());
         match open.is_empty() {
             true => (Judgement::Pass, open),

@@ -21,7 +21,7 @@ use super::{
 use crate::disk;
 use crate::experiment::{Experiment, Timeouts, Topology};
 
-/// The retry backoff of a mode switch.
+/// The delay before a rejected `janus mode switch` is retried.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum session timeout of the local ZooKeeper ensemble.
@@ -48,8 +48,9 @@ impl Janus {
         let folder = folder.context("cannot create a temporary directory")?;
         let (session_ms, timeouts) = timeouts_of_janus(mode, experiment.timeouts);
         let session = experiment.cluster.session_timeout_ms.into_iter().flat_map(session_settings);
-        // With the `equal` preset, set the raft election timeout to the session timeout, which is
-        // what detects a failed controller in ZooKeeper mode.
+        // If the experiment asks for equal timeouts in both modes, set the raft election timeout to
+        // the session timeout. In ZooKeeper mode, the session timeout is what detects a failed
+        // controller.
         let equal = experiment
             .cluster
             .session_timeout_ms
@@ -164,7 +165,8 @@ impl System for Janus {
             self.cluster.start_ensemble().await?;
         }
         if self.switches && self.cluster.network().is_some() {
-            // Restart, because servers read the addresses of the ZooKeeper proxies only at startup.
+            // Restart the cluster, because servers read the addresses of the ZooKeeper proxies only
+            // at startup.
             self.cluster.down().await?;
             self.apply_topology();
             self.cluster.up(&UpOptions::default()).await?;

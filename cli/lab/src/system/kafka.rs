@@ -274,8 +274,8 @@ impl System for ApacheKafka {
         let servers = self.servers().map_err(|error| format!("{error:#}"))?;
         for (server, pid) in &servers {
             if pid.is_none() {
-                // Start it again: a Kafka 3 broker exits if its previous ZooKeeper session is still
-                // alive.
+                // Restart the exited server, because a Kafka 3 broker exits at startup if its
+                // previous ZooKeeper session is still alive.
                 self.start(*server).await.map_err(|error| format!("{error:#}"))?;
                 return Err(format!("{server} has exited"));
             }
@@ -312,7 +312,7 @@ impl System for ApacheKafka {
     }
 }
 
-/// A ZooKeeper server's response to `srvr`.
+/// Sends the `srvr` status command to a ZooKeeper server and returns the response.
 async fn introduction(endpoint: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(endpoint).await?;
     stream.write_all(b"srvr").await?;

@@ -139,15 +139,17 @@ pub trait System: Send + Sync {
     /// The file with a server's output, if the lab can access it.
     fn output(&self, server: ServerId) -> Option<PathBuf>;
 
-    /// The proxies between its servers, if network fault injection is available.
+    /// The proxies that inject network faults between the cluster's servers. `None` if the system
+    /// does not support network faults.
     fn network(&self) -> Option<&Network<ServerId>>;
 
-    /// A server's disk, if disk fault injection is available.
+    /// A handle that injects disk faults into `server`. `None` if disk fault injection is
+    /// unavailable.
     fn bad_disk(&self, _server: ServerId) -> Option<BadDisk> {
         None
     }
 
-    /// A server's wall clock, if clock skew is available.
+    /// A handle that skews the wall clock of `server`. `None` if clock skew is unavailable.
     fn wall_clock(&self, _server: ServerId) -> Option<WallClock> {
         None
     }
@@ -162,8 +164,8 @@ pub trait System: Send + Sync {
         true
     }
 
-    /// Switches live to the other mode with `janus mode switch`, and returns the new mode. Dropping
-    /// the future kills the command.
+    /// Switches the running cluster between ZooKeeper mode and raft mode with `janus mode switch`,
+    /// and returns the new mode. Dropping the future kills the command.
     async fn switch_mode(&self, _limit: Duration) -> Result<Mode> {
         bail!("{} does not support mode switching", self.name())
     }
@@ -178,7 +180,8 @@ pub trait System: Send + Sync {
     fn settings(&self) -> Vec<(String, String)>;
 }
 
-/// Rejects systems whose results could not be told apart.
+/// Fails if two systems under test have the same ID or name, because a report could not distinguish
+/// their results.
 pub fn check_distinct(systems: &[Arc<dyn System>]) -> Result<()> {
     for (index, system) in systems.iter().enumerate() {
         let same = |it: &&Arc<dyn System>| it.id() == system.id() || it.name() == system.name();
@@ -207,8 +210,8 @@ async fn health_by_protocol(bootstrap: &Bootstrap, brokers: &[i32]) -> Result<()
     healthy(&status)
 }
 
-/// Succeeds if the status is healthy, or returns its worst problem. An unknown partition state is
-/// an error.
+/// Succeeds if the cluster status is healthy, and otherwise returns the most severe problem. Also
+/// fails if the state of the partitions is unknown.
 fn healthy(status: &Status) -> Result<(), String> {
     match (status.health, status.offline, status.under_replicated) {
         (Health::Healthy, Some(0), Some(0)) => Ok(()),
@@ -236,16 +239,18 @@ const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
 const ENSEMBLE: &str = "zookeeper.session.timeout.ms";
 const ELECTION: &str = "controller.quorum.election.timeout.ms";
 const REPLICA_LAG: &str = "replica.lag.time.max.ms";
-/// A short initial rebalance delay. Each repeat waits for a new group to form, which takes 6 s with
-/// the default.
+/// Shortens the initial rebalance delay. Each repetition of an experiment waits for a new consumer
+/// group to form, which takes 6 s with the default.
 const REBALANCE_DELAY: (&str, u32) = ("group.initial.rebalance.delay.ms", 300);
 
-/// The settings for `cluster.session_timeout_ms`, with six heartbeats per session as in `janus up`.
+/// The server settings that apply an experiment's `cluster.session_timeout_ms`. The heartbeat
+/// interval is a sixth of the session timeout, as in `janus up`.
 fn session_settings(session_ms: u32) -> [(&'static str, u32); 3] {
     [(SESSION, session_ms), (HEARTBEAT, session_ms / 6), (ENSEMBLE, session_ms)]
 }
 
-/// The broker session timeout and the Janus settings for a timeout preset.
+/// The broker session timeout in milliseconds, and the Janus settings that implement the chosen set
+/// of failure detection timeouts.
 fn timeouts_of_janus(mode: Mode, timeouts: Timeouts) -> (u32, Vec<(&'static str, u32)>) {
     match timeouts {
         Timeouts::Responsive => (3000, Vec::new()),

@@ -8,7 +8,7 @@ use crate::experiment::{Act, Experiment, Fault, FaultTarget};
 pub struct Capabilities {
     /// The broker ids.
     pub brokers: Vec<i32>,
-    /// The number of controllers that the lab can target and that are not brokers.
+    /// The number of dedicated controllers (not also brokers) into which the lab can inject faults.
     pub controllers: u32,
     /// The size of the ZooKeeper ensemble.
     pub zookeepers: u32,

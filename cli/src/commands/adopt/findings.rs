@@ -51,8 +51,8 @@ impl Findings {
         }
     }
 
-    /// Checks the deprecated keys from which Kafka 2.8 takes its address if the newer ones are
-    /// unset.
+    /// Blocks the migration if the broker's address comes from deprecated keys such as `port` and
+    /// `host.name`. Kafka 2.8 falls back to these keys, but Janus ignores them.
     pub(super) fn of_legacy_address(&mut self, kafka: &Properties) {
         for (old, default, new) in [
             ("port", "9092", "listeners"),
@@ -122,8 +122,8 @@ impl Findings {
         self.of_image_for_janus(image);
     }
 
-    /// Checks the ISRs of a running cluster. Those of a stopped one have shrunk during its
-    /// shutdown.
+    /// Blocks the migration if any replica is out of sync. Call this only for a running cluster,
+    /// because ISRs shrink while a cluster shuts down.
     pub(super) fn of_running_replicas(&mut self, image: &ClusterImage) {
         if let Some(behind) = partitions(image, |it| it.isr.len() < it.replicas.len()) {
             self.blockers

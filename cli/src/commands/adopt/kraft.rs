@@ -17,8 +17,8 @@ use super::translation::{Additions, Properties, Source, Translation, list, rende
 use super::{Prepare, check_unused, identify, load, load_broker, log_dirs, report};
 use crate::arguments::Common;
 
-/// The checkpoint files of a Janus broker and of a Janus controller. If either exists, a Janus
-/// broker has already received metadata.
+/// The names of the checkpoint files of a Janus broker and of a Janus controller. If either file
+/// exists, a Janus broker has already started, and a rollback to KRaft is no longer possible.
 const CHECKPOINTS: [&str; 2] = ["janus-metadata-checkpoint", "janus-store-checkpoint"];
 const META_PROPERTIES: &str = "meta.properties";
 const WAY_BACK: &str =
@@ -108,7 +108,8 @@ impl Node {
         }
         if findings.blockers.is_empty() {
             options.format_controller(cluster_id)?;
-            // Lock Kafka out before copying its metadata, so that the copy cannot become stale.
+            // Make the directories unusable for Kafka before writing the copy of its metadata, so
+            // that Kafka cannot start again and make the copy stale.
             for directory in &self.directories {
                 kraft_directory::adopt(directory, controller_dir)?;
             }
@@ -143,7 +144,8 @@ impl Node {
             findings.blockers.push(format!("Kafka's metadata log {} is missing", log.display()));
         }
         if findings.blockers.is_empty() && !dry_run {
-            // Keep the Janus controller from starting: its metadata becomes stale once Kafka runs.
+            // Remove the Janus controller's `meta.properties` so that it cannot start, because its
+            // metadata becomes stale once Kafka runs again.
             if let Some(path) =
                 controller_dir.map(|it| it.join(META_PROPERTIES)).filter(|it| it.exists())
             {
@@ -213,8 +215,8 @@ impl Node {
         findings: &mut Findings,
     ) {
         let (voters, me) = (self.voters(metadata), self.identity.node_id);
-        // Skip the count check if the voters are unknown, as on a broker that reaches a static
-        // quorum through bootstrap servers.
+        // Check the number of new controllers only if Kafka's voters are known. They are unknown on
+        // a broker that reaches a static quorum through bootstrap servers.
         let majorities = voters.len() / 2 + 1..=voters.len();
         if !voters.is_empty() && !majorities.contains(&options.controllers.len()) {
             findings.blockers.push(format!(

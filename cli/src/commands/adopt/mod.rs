@@ -365,7 +365,8 @@ impl Undo {
         let properties = read(&self.config)?;
         if is_kraft(&properties) {
             let kafka = Plan { config: self.config.clone(), set: Vec::new() }.properties()?;
-            // A Janus broker's file may also set `process.roles`, so look for a KRaft metadata log.
+            // Roll back to KRaft only if a KRaft metadata log exists. `process.roles` alone is not
+            // enough, because a Janus broker's configuration may also set it.
             let directories = kafka
                 .get("metadata.log.dir")
                 .map_or_else(|| log_dirs(&kafka), |it| vec![it.into()]);
@@ -462,7 +463,8 @@ fn check_unused(directories: &[PathBuf], findings: &mut Findings) {
 fn load(role: Role, properties: &Properties) -> Result<(Server, Security)> {
     let file = tempfile::NamedTempFile::new()?;
     write_private(file.path(), &render(properties))?;
-    // Omits line numbers, which refer to the temporary file and not to the user's.
+    // Formats config errors without line numbers, which would refer to the temporary file instead
+    // of the user's file.
     let explain = |errors: config::ConfigErrors| {
         let errors = errors.errors.iter().map(|it| format!("{}; {}", it.reason, it.suggestion));
         anyhow::anyhow!(Vec::from_iter(errors).join("\n"))
@@ -477,7 +479,8 @@ fn load(role: Role, properties: &Properties) -> Result<(Server, Security)> {
 
 async fn load_broker(properties: &Properties) -> Result<(Server, Security)> {
     let properties = properties.clone();
-    // Loading a listener may block on the network.
+    // Use a blocking thread, because loading a listener's security settings may block on the
+    // network.
     tokio::task::spawn_blocking(move || load(Role::Broker, &properties)).await?
 }
 

@@ -61,7 +61,8 @@ impl Translation {
                 all.entry(key.into()).or_insert_with(|| difference.clone());
             }
         }
-        // Keep the old, unlimited default for future timestamps. Kafka 4 lowered it to an hour.
+        // When migrating from a release before Kafka 4, keep its default of no limit on future
+        // record timestamps. Kafka 4 lowered the limit to one hour.
         if additions.source != Source::Kraft4 {
             all.entry(AFTER_MAX.into()).or_insert_with(|| i64::MAX.to_string());
         }
@@ -109,8 +110,8 @@ impl Translation {
         this
     }
 
-    /// Adds a controller listener, and returns whether it uses TLS. It does if the inter-broker
-    /// listener does, because controllers send credentials to brokers.
+    /// Adds a controller listener, and returns whether it uses TLS. TLS is enabled if the
+    /// inter-broker listener uses it, because controllers send credentials to brokers.
     fn add_controller_listener(&mut self) -> bool {
         if self.entry(PROTOCOL_MAP, &self.controller_listener).is_some() {
             self.controller_listener = "JANUS_CONTROLLER".into();

@@ -14,8 +14,9 @@ use crate::output::{Output, Table};
 /// The experiment that the standard suite runs a second time, with each system's default timeouts.
 const HANGS: &str = "leader-pause";
 const DELIVERED_REPEATS: u32 = 1;
-/// The number of rounds into which each fault campaign is split. Campaigns take turns, so that an
-/// interrupted run has covered every kind of fault.
+/// The number of rounds into which each campaign (many repetitions of one experiment) is split.
+/// Each round runs a part of every campaign, so that an interrupted run still covers every kind of
+/// fault.
 const ROUNDS: u32 = 10;
 
 impl Run {
@@ -33,7 +34,8 @@ impl Run {
         let hangs = experiments.iter().find(|(it, _)| it.name == HANGS).cloned();
         let delivered = hangs.map(|(it, experiment)| {
             let timeouts = Timeouts::Default;
-            // Cap the number of repeats, because each fault lasts up to 30 s with default timeouts.
+            // Cap the number of repetitions, because each fault lasts up to 30 s with default
+            // timeouts.
             let repeats = experiment.repeats.min(DELIVERED_REPEATS);
             // Drop the experiment's pass/fail limits, which assume shorter timeouts.
             let limits = Limits::default();
@@ -67,8 +69,8 @@ impl Run {
         conclude(suite.verdict, &suite.runs)
     }
 
-    /// Adds the timeouts, repeat count and limits that `plan` uses to its reproduction command,
-    /// because a suite or campaign overrides the experiment's own.
+    /// Adds the timeouts, repetition count and limits of `plan` to the command line that reproduces
+    /// it. This is needed because a set of experiments overrides these settings of each experiment.
     fn pin(&self, plan: &mut Plan) -> Result<()> {
         let Plan { experiment, invocation, .. } = plan;
         let options = &mut invocation.options;
@@ -91,8 +93,8 @@ impl Run {
         Ok(())
     }
 
-    /// Runs many repeats of every kind of fault. Each result is saved immediately, so that
-    /// `--resume` can continue.
+    /// Runs `janus lab run campaigns`, which repeats every kind of fault many times. Each result is
+    /// saved immediately, so that `--resume` can continue an interrupted run.
     pub(super) async fn campaigns(mut self, output: &Output) -> Result<()> {
         let modes = self.mode.unwrap_or(Modes::Both);
         let campaigns = CAMPAIGNS.iter().map(|(name, repeats)| {
@@ -133,7 +135,8 @@ impl Run {
                     break 'rounds;
                 }
             }
-            // Make later rounds add their results to the output directories of the first round.
+            // Turn on `--resume`, so that the next pass over the experiments adds its results to
+            // the existing output directories.
             self.resume = true;
         }
         output.note(format!("results written to {}", table.display()));

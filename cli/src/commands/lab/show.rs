@@ -1,4 +1,5 @@
-//! Prints the progress and the result of a run, and turns its verdict into the exit status.
+//! Prints the progress and the result of an experiment, and sets the exit status from the result
+//! (pass, fail or unknown).
 
 use anyhow::{Result, anyhow};
 use client::words::plural;
@@ -69,7 +70,8 @@ pub(super) fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Mom
     }
 }
 
-/// Prints the report and turns the verdict into the exit status.
+/// Prints an experiment's report. Returns an error, and so a nonzero exit status, unless the
+/// experiment passed.
 pub(super) fn show(report: &Report, output: &Output) -> Result<()> {
     output.show(report, || table(report))?;
     output.note(format!("report written to {}", report.report.display()));
@@ -79,8 +81,8 @@ pub(super) fn show(report: &Report, output: &Output) -> Result<()> {
     conclude(report.verdict, &report.runs)
 }
 
-/// Converts the experiment's verdict into the command's result. An error lists the reasons from the
-/// runs with that verdict.
+/// Converts an experiment's overall result (pass, fail or unknown) into the command's result. An
+/// error gives the reasons from the runs that had this result.
 pub(super) fn conclude<'a>(
     verdict: Judgement,
     runs: impl IntoIterator<Item = &'a Run>,

@@ -41,7 +41,8 @@ impl Run {
             );
             return Err(Usage::new(reason).into());
         }
-        // Every value is checked before the first cluster starts.
+        // Build the experiment for every value first, so that an invalid value is rejected before
+        // any cluster starts.
         let mut experiments = Vec::new();
         for value in &sweep.values {
             let overrides = [self.set.clone(), vec![(setting.clone(), value.clone())]].concat();
@@ -49,8 +50,9 @@ impl Run {
         }
         let mut plans = Vec::new();
         for (index, (experiment, value)) in experiments.into_iter().zip(&sweep.values).enumerate() {
-            // Choose the flag that sets this value in the reproduction command. If the experiment
-            // file defines a sweep, only `--sweep` overrides that sweep.
+            // Choose the flag that sets this value in the command line that reproduces the run. If
+            // the experiment file defines a sweep (a list of values to try), `--set` does not
+            // override it, so use `--sweep`.
             let flag = if experiment.sweep.is_some() { "--sweep" } else { "--set" };
             let folder = directory.join(Point::directory(index, value));
             let mut plan = self.plan(experiment, source, modes, &folder)?;

@@ -72,7 +72,8 @@ pub(super) fn differences(before: &ClusterImage, after: &ClusterImage) -> Vec<Di
 }
 
 fn entities(image: &ClusterImage) -> BTreeMap<(&'static str, String), Value> {
-    // Skip the lineage record (the recent controller terms), which changes at every election.
+    // Skip the `Lineage` record, which lists the recent controller terms, because it changes at
+    // every controller election.
     let records = export::records(image).filter(|record| !matches!(record, Record::Lineage(_)));
     records.map(|record| (subject(&record), value(&record))).collect()
 }
@@ -137,7 +138,8 @@ fn subject(record: &Record) -> (&'static str, String) {
     }
 }
 
-/// The entity's value in a record, or `null` if the record removes it.
+/// The JSON value that `record` gives its entity (such as a topic), or `null` if the record removes
+/// the entity.
 fn value(record: &Record) -> Value {
     match record {
         Record::BrokerRemoved(_)
@@ -158,7 +160,8 @@ fn value(record: &Record) -> Value {
             json!({ "iterations": credential.iterations, "keys": keys })
         }),
         record => match serde_json::to_value(record) {
-            // Drop the variant name, which repeats the entity's kind.
+            // Unwrap the enum variant name that serde adds, because the diff already shows the kind
+            // of entity.
             Ok(Value::Object(variant)) => {
                 variant.into_iter().next().map_or(Value::Null, |(_, value)| value)
             }

@@ -35,8 +35,9 @@ pub(crate) struct Header {
     /// The export's format version, which is the cluster's `janus.version` feature level.
     janus_metadata: Level,
     pub(crate) cluster_id: String,
-    /// The first part of the controller epoch (generation, term) at the time of the export. It
-    /// increases with every mode switch.
+    /// The generation of the metadata store at the time of the export. It increases with every
+    /// switch between ZooKeeper mode and raft mode, and forms the controller epoch together with
+    /// `term`.
     generation: u32,
     term: u64,
     offset: u64,
@@ -98,7 +99,8 @@ pub(crate) fn read(path: &Path) -> Result<(Header, ClusterImage)> {
     parse(&text).with_context(|| format!("{} is not a valid metadata export", path.display()))
 }
 
-/// Accepts the JSON values in any layout, and also as one array (`jq --slurp`).
+/// Parses the text of a metadata export. The JSON values may be formatted in any way, or wrapped in
+/// one array as by `jq --slurp`.
 fn parse(text: &str) -> Result<(Header, ClusterImage)> {
     if text.trim_start().starts_with('[') {
         let values: Vec<Value> = serde_json::from_str(text)?;

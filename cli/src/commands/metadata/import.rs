@@ -109,7 +109,8 @@ impl MetadataImportCommand {
     }
 }
 
-/// Commands for all configs except topic configs, which are set when the topic is created.
+/// Builds the controller commands that import dynamic configs. Topic configs are excluded, because
+/// they are set when each topic is created.
 fn configurations(export: &ClusterImage) -> Vec<(String, Command)> {
     let others = export.configs.iter().filter(|(it, _)| !matches!(it, ConfigResource::Topic(_)));
     let alter = others.map(|(resource, values)| {
@@ -126,8 +127,8 @@ fn configurations(export: &ClusterImage) -> Vec<(String, Command)> {
     alter.collect()
 }
 
-/// The commands that import ACLs (DENY first), users and quotas. Existing users keep their
-/// passwords, so the operator is not locked out.
+/// Builds the controller commands that import ACLs (DENY first), users and quotas. Existing users
+/// keep their passwords, so that the import cannot lock the administrator out.
 fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
     const ACLS_PER_COMMAND: usize = 32;
     let mut acls = export.acls.find(&AclFilter::default());
@@ -135,8 +136,9 @@ fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> 
     let acls = acls
         .chunks(ACLS_PER_COMMAND)
         .map(|it| ("create ACLs".to_owned(), Command::CreateAcls(it.to_vec())));
-    // Skip users who already have a password here: importing another mechanism would give them a
-    // second one. A credential equal to the exported one is from an interrupted import.
+    // Skip users who already have their own password in the target cluster, because importing a
+    // credential for another SCRAM mechanism would give them a second password. A credential equal
+    // to the exported one does not count, because an interrupted import created it.
     let has_own_password = |user: &str| {
         ScramMechanism::ALL.into_iter().any(|mechanism| {
             let own = here.scram_credential(user, mechanism);

@@ -59,8 +59,8 @@ impl MetadataWatchCommand {
                     }
                 }
             }
-            // Keep retrying, however long the election takes, and continue with the next active
-            // controller.
+            // Back off, then look for the active controller again. There is no retry limit, because
+            // an election can take any amount of time.
             tokio::time::sleep(PAUSE).await;
         }
     }

@@ -23,7 +23,7 @@ pub(super) enum ReadAs {
 /// The lines of a file or of stdin.
 pub(super) struct Input {
     source: Source,
-    /// Whether to warn if the input seems to need `--read-as`. Happens at most once.
+    /// Whether to warn if the input seems to need `--read-as`. The warning is printed at most once.
     may_warn: bool,
     warn: Box<dyn Fn(String)>,
 }

@@ -56,7 +56,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Commits, or aborts if there is a `failure`. Blocks.
+    /// Commits the transaction, or aborts it if there is a `failure`. Blocks the calling thread.
     pub(super) fn end(&self, failure: Option<anyhow::Error>, limit: Duration) -> Result<()> {
         let Some(producer) = self.producer.get() else { return failure.map_or(Ok(()), Err) };
         let failure = match failure {
@@ -67,8 +67,8 @@ impl Transaction {
                     if matches!(&error, KafkaError::Transaction(it) if it.txn_requires_abort()) {
                         producer.abort_transaction(ABORT_TIMEOUT).ok();
                     }
-                    // Do not suggest `transactions describe` after fencing: it shows only the
-                    // newest producer.
+                    // If this producer was fenced, do not suggest `janus transactions describe`,
+                    // because that command shows only the newest producer's transaction.
                     let advice = if is_fenced(producer) {
                         "this producer was fenced by --transaction-timeout, another producer with the same ID, or \
                          `janus transactions abort`; check with `janus consume` whether the records are there"

@@ -52,7 +52,8 @@ impl Stop {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
         let (cluster, ids) = resolve(common, &self.target).await?;
-        // Reverse startup order, because a broker's controlled shutdown needs the controllers.
+        // Stop the servers in the reverse of their startup order, because a broker's controlled
+        // shutdown needs the controllers.
         for id in ids.iter().rev() {
             if !cluster.stop(*id).await? {
                 output.note(format!("{id} did not stop in time and was killed"));

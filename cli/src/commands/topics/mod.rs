@@ -17,7 +17,8 @@ mod placement;
 use describe::{Describe, List};
 use placement::{Elect, Move};
 
-/// How long `create` waits until the brokers know the leaders of the new topic.
+/// How long `janus topics create` waits for the new topic's partition leaders to appear in the
+/// brokers' metadata.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(10);
 const VISIBLE_POLL: Duration = Duration::from_millis(10);
 

@@ -174,7 +174,8 @@ fn check_targets(layout: &Layout, moves: &[Placement]) -> Result<()> {
         if BTreeSet::from_iter(&planned.replicas).len() < planned.replicas.len() {
             bail!("--to names a broker more than once");
         }
-        // Allow a cordoned broker if it still has the replica, which a reassignment is removing.
+        // Allow a cordoned broker as a target if it still hosts this replica, and a reassignment in
+        // progress is about to remove it.
         let leaving = layout.leaving.get(&planned.name());
         for id in layout.added_by(planned) {
             if !layout.brokers.is_available(id) && leaving.is_none_or(|it| !it.contains(&id)) {

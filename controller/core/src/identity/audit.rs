@@ -1,7 +1,9 @@
-//! Compares ZooKeeper with the active controller's image in the background.
+//! Periodically compares the znodes with the active controller's in-memory metadata, to detect
+//! edits by other ZooKeeper clients.
 //!
-//! The active controller serves from memory, so an edit does no harm until the next election
-//! rejects the store. The audit lets the operator undo it before then.
+//! Such an edit has no immediate effect, because the active controller serves from memory. But the
+//! next elected controller would reject the edited store, so this check warns the operator in time
+//! to undo the edit.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `janus-store-checkpoint`: what a controller remembers about its metadata store across restarts.
+//! The `janus-store-checkpoint` file, in which a controller saves a summary of the newest metadata
+//! that it has seen. After a restart, the summary reveals a wrong or outdated metadata store.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,15 +17,16 @@ const FILE: &str = "janus-store-checkpoint";
 /// restart.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    /// A summary of the newest metadata that this controller has seen. `None` until it has seen a
-    /// broker accept the store.
+    /// A summary of the newest metadata that this controller has seen. `None` until a broker has
+    /// connected to the active controller, which confirms that the metadata store is the right one.
     pub(super) mark: Option<Mark>,
     pub(super) rejected: Option<RejectedState>,
 }
 
-/// Identifies metadata that was rejected for conflicting with what another server has seen. It is
-/// saved so that the next active controller rejects it too. In a store that keeps no history of
-/// controller terms, newer commits could otherwise hide the conflict.
+/// The position and digest of a metadata store that was rejected because a server had seen
+/// conflicting metadata. It is saved so that the next active controller also rejects the store. If
+/// the store does not record past controller terms, later commits could otherwise hide the
+/// conflict.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct RejectedState {
     pub(super) generation: u32,
@@ -49,8 +51,8 @@ impl RejectedState {
 pub struct CheckpointFile {
     directory: PathBuf,
     inline: bool,
-    /// Serializes writes: one keeps running after its future is cancelled, and must not overlap the
-    /// next.
+    /// Serializes writes of the file. A write keeps running after its future is cancelled, and must
+    /// not overlap the next write.
     writing: Arc<Mutex<()>>,
 }
 
@@ -65,8 +67,8 @@ impl CheckpointFile {
         Self { inline: true, ..Self::new(directory) }
     }
 
-    /// Returns the controller's directory if it has no checkpoint file, which means that the
-    /// controller has never served from it.
+    /// Returns the controller's directory if it has no checkpoint file. A missing file means that
+    /// the controller has never served with this directory.
     pub(crate) fn unused_directory(&self) -> Option<&Path> {
         matches!(self.path().try_exists(), Ok(false)).then_some(&self.directory)
     }

@@ -10,8 +10,8 @@ use metadata::identity::{Conflict, Mark, StoreState, check, digest};
 
 use super::checkpoint::{Checkpoint, RejectedState};
 
-/// How long to keep a server's report of the newest metadata that it has seen. A server that
-/// rejects the metadata store resends its report well within this time.
+/// How long to keep a server's report of the newest metadata that it has seen. A server whose
+/// metadata conflicts with the store resends its report well within this time.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 const REPORTS_MAX: usize = 1024;
 
@@ -29,8 +29,8 @@ impl Report {
     }
 }
 
-/// What this controller and the other servers have seen of the metadata. A store is checked against
-/// it.
+/// Summaries of the newest metadata that this controller and the other servers have seen. A
+/// metadata store is rejected if it is inconsistent with them.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) checkpoint: Checkpoint,
@@ -60,9 +60,9 @@ impl Evidence {
                 return Err(rejected.conflict.clone());
             }
             match check(mark, store) {
-                // Accept the metadata store although it does not match this controller's
-                // checkpoint. Most brokers accept the store, so this controller must have the wrong
-                // disk.
+                // Ignore that this controller's checkpoint comes from a different metadata store,
+                // because most brokers' metadata matches the current store. This controller must
+                // have been started with the wrong disk.
                 Err(conflict) if conflict.kind.is_unrelated() && self.is_confirmed(store) => {}
                 result => result?,
             }
@@ -83,10 +83,10 @@ impl Evidence {
     /// Checks a metadata store against the metadata that other servers report having seen.
     /// `connected` is the number of brokers with a metadata stream to this controller.
     ///
-    /// The store is rejected if one server has seen newer metadata from it, even if that server has
-    /// since stopped. A server whose metadata came from an unrelated store may have the wrong disk.
-    /// Such servers cause a rejection only if they outnumber the store's brokers, or if the store
-    /// has no topics.
+    /// A single server that has seen newer metadata from this store causes a rejection, even if
+    /// that server has since stopped. A server whose metadata came from a different store may just
+    /// have the wrong disk. Such servers cause a rejection only if they outnumber this store's
+    /// brokers, or if this store has no topics.
     pub(super) fn review(
         &mut self,
         store: StoreState<'_>,
@@ -118,8 +118,9 @@ impl Evidence {
     }
 }
 
-/// Whether a conflict with `mark` (the newest metadata that a server has seen) may be a false
-/// alarm. That happens if this controller has lost its leadership and compares with a stale epoch.
+/// Whether a mismatch between the store and `mark` (a summary of the newest metadata that a server
+/// has seen) may be a false alarm. The server may just have seen a newer controller epoch, because
+/// this controller has lost its leadership.
 fn may_be_contained(mark: &Mark, store: StoreState<'_>) -> bool {
     let was_loaded = store.start.is_some_and(|start| mark.position.offset < start.offset);
     mark.position.epoch > store.position.epoch && (was_loaded || mark.digest == digest(store.image))

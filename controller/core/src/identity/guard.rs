@@ -1,5 +1,5 @@
-//! Shares between the controller's tasks whether the metadata store is consistent with the metadata
-//! that servers have seen before.
+//! Tracks whether the metadata store is consistent with the metadata that servers have seen before.
+//! The controller's tasks share this state.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -33,7 +33,8 @@ struct State {
     /// Identifies this controller's latest term as leader, and the metadata offset where it began.
     start: Option<TermStart>,
     conflict: Option<StoreConflict>,
-    /// Whether another ZooKeeper client has edited the store during the latest term.
+    /// Whether another ZooKeeper client has edited the metadata znodes since this controller was
+    /// last elected.
     edited: bool,
 }
 
@@ -59,8 +60,9 @@ impl StoreGuard {
         self.disputed.notified().await;
     }
 
-    /// Rechecks the committed metadata after a server reported conflicting metadata. On an error,
-    /// this controller must stop being active. No commit may be in flight.
+    /// Checks the committed metadata again after a server reported having seen conflicting
+    /// metadata. On an error, this controller must stop being active. Call this only while no
+    /// commit is in flight.
     pub(crate) fn review(&self, committed: &Snapshot) -> Result<(), Conflict> {
         let mut state = self.lock();
         let start = state.start;
@@ -68,7 +70,8 @@ impl StoreGuard {
         state.evidence.review(store_state(committed, start), self.connections.count(), check)
     }
 
-    /// Updates the checkpoint to the metadata that this controller has last published.
+    /// Updates this controller's checkpoint (its summary of the newest metadata seen) to the
+    /// metadata that it has last published.
     ///
     /// The first update waits until a broker has connected. Otherwise a first start with a wrong
     /// ZooKeeper chroot would make this controller reject the correct chroot later.
@@ -86,7 +89,7 @@ impl StoreGuard {
         self.set_conflict(Some(StoreConflict { message: conflict.to_string(), halted: true }));
     }
 
-    /// Why this controller rejects the store.
+    /// Describes the inconsistency that this controller has found in the metadata store, if any.
     pub(crate) fn conflict(&self) -> Option<String> {
         let state = self.lock();
         let edited = state.edited && self.publication.current().is_some();
@@ -97,9 +100,10 @@ impl StoreGuard {
             .or_else(|| edited.then(|| EDITED.into()))
     }
 
-    /// Compares the metadata summary in a DescribeQuorum request with this controller's metadata,
-    /// and adds the result to `reply`. The summary is kept for later checks. On a conflict, `reply`
-    /// names no active controller, so that the sender does not register.
+    /// Checks a DescribeQuorum request, in which the sender summarizes the newest metadata that it
+    /// has seen, against this controller's metadata. Adds the result to `reply`, and keeps the
+    /// summary for later checks. On a conflict, `reply` names no active controller, so that the
+    /// sender does not register.
     pub(crate) fn respond(&self, request: &DescribeQuorumRequest, reply: &mut DescribeQuorumReply) {
         let is_standby = request.report.is_some() && !request.seeks_active;
         if is_standby {
@@ -134,9 +138,9 @@ impl StoreGuard {
         if let Some(conflict) = reports.get(&sent.node_id).and_then(conflict) {
             self.disputed.notify_one();
             reply.active_id = -1;
-            // Put the conflict in the DescribeQuorum response only if the requesting server's
-            // metadata comes from an unrelated metadata store. Other conflicts may just mean that
-            // this controller is no longer the leader, which `Driver` checks.
+            // Report the conflict to the sender only if its metadata comes from a different
+            // metadata store. Any other conflict may just mean that this controller has lost its
+            // leadership, so `Driver` checks that first.
             if conflict.kind.is_unrelated() {
                 let message = conflict.to_string();
                 reply.store_conflict = Some(StoreConflict { message, halted: false });

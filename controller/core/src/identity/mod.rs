@@ -1,5 +1,5 @@
-//! Keeps this controller from serving a metadata store that is empty, outdated, forked, foreign or
-//! edited.
+//! Keeps this controller from serving a metadata store that is empty, outdated, divergent, from
+//! another cluster, or edited by another ZooKeeper client.
 //!
 //! Each server keeps a mark: a summary of the newest metadata that it has seen.
 //! `metadata::identity` compares one mark with a store. Here, `evidence` evaluates the marks of all

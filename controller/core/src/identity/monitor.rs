@@ -1,5 +1,6 @@
-//! Background work of the store identity check: persists its checkpoint and, on a standby,
-//! exchanges marks (summaries of the newest metadata seen) with the leader.
+//! Background tasks that help detect a wrong or outdated metadata store. They save this
+//! controller's summary of the newest metadata that it has seen and, on a standby, exchange such
+//! summaries with the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +24,8 @@ use crate::switch::StoreMultiplexer;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// A standby sends its [`Mark`] (a summary of the metadata that it has seen) to all voters if no
-/// leader has checked it for this long.
+/// How long a standby waits for a leader to check its [`Mark`] (a summary of the metadata that it
+/// has seen) before it sends the mark to all voters.
 const UNCHECKED_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct Monitor {
@@ -33,8 +34,8 @@ pub(crate) struct Monitor {
     file: Option<CheckpointFile>,
     /// The checkpoint that is on disk, or `None` after a failed write.
     written: Mutex<Option<Checkpoint>>,
-    /// Notified when the leader has checked its store against the metadata that this controller has
-    /// seen.
+    /// Notified each time the leader responds to this standby's summary of the metadata that it has
+    /// seen, which the leader compares with its store.
     checked: Notify,
 }
 
@@ -57,7 +58,8 @@ impl Monitor {
         }
     }
 
-    /// Updates and persists the checkpoint on a timer, so that no commit waits for that write.
+    /// Periodically updates and saves this controller's summary of the newest metadata that it has
+    /// seen. Using a timer keeps that disk write off the commit path.
     pub(crate) async fn maintain(&self) -> ! {
         let leadership = self.multiplexer.leadership();
         let mut generation = self.multiplexer.hint().generation;
@@ -67,20 +69,23 @@ impl Monitor {
             if std::mem::replace(&mut generation, hint.generation) != hint.generation {
                 self.guard.set_conflict(None);
             }
-            // Reset the checkpoint if `janus mode recover` has replaced the metadata store. The
-            // recovered metadata may be older than the checkpoint, and must not be rejected.
+            // Discard the saved summary of the newest metadata seen if `janus mode recover` has
+            // replaced the metadata store. The recovered metadata may be older, and would otherwise
+            // be rejected as outdated.
             let mark = self.guard.checkpoint().mark;
             if mark.is_some_and(|it| it.position.epoch.generation < hint.lost_before) {
                 self.guard.set_checkpoint(Checkpoint::default());
             }
-            // If inconsistent metadata keeps the store from opening, report it here, because no
-            // leader will be elected to do so. Manual ZooKeeper edits are left to the leader.
+            // If the metadata store cannot be opened because it is inconsistent, report that here,
+            // because no leader will be elected to report it. Edits by other ZooKeeper clients are
+            // an exception: the leader reports those.
             let unopened = self.multiplexer.conflict().filter(|it| it.kind != ConflictKind::Edited);
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
                 self.guard.halt(&conflict);
             }
-            // A raft leader that most voters reject never becomes the active controller, so each
-            // voter reports the divergence itself.
+            // Report here if this voter's raft log has diverged from the leader's. The leader
+            // cannot report it, because it never becomes the active controller if most voters
+            // reject its log.
             if let Some(conflict) = self.multiplexer.divergence() {
                 self.guard.halt(&conflict);
             }
@@ -128,9 +133,9 @@ impl Monitor {
         }
     }
 
-    /// Sends this controller's metadata summary ([`Mark`]) to all voters while no leader checks it.
-    /// A restored store can have a leader that this controller never learns of, for example if the
-    /// backup does not list it as a voter.
+    /// Sends this controller's summary of the metadata that it has seen ([`Mark`]) to all voters
+    /// while no leader is checking it. This reaches a leader that is unknown to this controller,
+    /// such as one restored from a backup that does not list this controller as a voter.
     pub(crate) async fn report_to_voters(&self, peers: &Peers) -> ! {
         let leadership = self.multiplexer.leadership();
         loop {
@@ -139,8 +144,8 @@ impl Monitor {
             if was_checked || is_leader || self.guard.checkpoint().mark.is_none() {
                 continue;
             }
-            // Send this controller's metadata summary to all peers. Ignore their responses, which
-            // may describe a different metadata store.
+            // Send every peer the summary of the metadata that this controller has seen. Ignore the
+            // responses, because they may describe a different metadata store.
             let reports = peers.others().into_iter().map(|id| async move {
                 if let Ok(mut client) = peers.connect(id).await {
                     self.report(&mut client, peers).await;
@@ -186,8 +191,9 @@ impl Monitor {
         }
         self.checked.notify_one();
         if self.multiplexer.divergence().is_some() {
-            // If the leader accepted this controller's metadata summary although their raft logs
-            // have diverged, the summary may be too old. Rebuild it for the next poll.
+            // This controller's raft log has diverged from the leader's. If the leader found no
+            // conflict in this controller's metadata summary, the summary may predate the
+            // divergence. Rebuild it for the next poll.
             if accepted && let Ok((position, image)) = self.multiplexer.read().await {
                 let mark = Some(Mark::of(position, &image));
                 self.guard.set_checkpoint(Checkpoint { mark, ..self.guard.checkpoint() });
@@ -207,9 +213,9 @@ impl Monitor {
         }
     }
 
-    /// Returns a summary of this controller's metadata if it differs from the leader's at the same
-    /// position. Raft does not notice that: it compares only terms and indexes, and voters that
-    /// were restored from backups reuse those.
+    /// Detects that this controller's metadata differs from the leader's at the same epoch and
+    /// offset, and then returns a summary of its own metadata. Raft cannot detect this, because it
+    /// compares only terms and indexes, which voters restored from backups can reuse.
     fn diverged(&self, leader: &Mark) -> Option<Mark> {
         let store = self.multiplexer.home().quorum.store();
         let epoch = store.leadership().borrow().epoch;
