@@ -30,7 +30,8 @@ struct Stored {
 /// How many recent metadata images are kept for `MetadataStore::recent`.
 const RECENT_IMAGES: usize = 16;
 
-/// The point at which a commit is interrupted. The caller cannot tell the two cases apart.
+/// Whether a simulated failure happens before or after a commit is applied. The caller of `commit`
+/// gets the same error in both cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interruption {
     BeforeCommit,
@@ -38,7 +39,8 @@ pub enum Interruption {
 }
 
 impl MemoryStore {
-    /// Creates an empty store without a leader, in the given generation.
+    /// Creates an empty store without a leader. `generation` is the first part of its controller
+    /// epochs; a switch between ZooKeeper and raft increases that number.
     pub fn new(generation: u32) -> Self {
         let epoch = ControllerEpoch { generation, term: 0 };
         Self {
@@ -48,14 +50,15 @@ impl MemoryStore {
         }
     }
 
-    /// Watches the mode record, which names the serving store.
+    /// Watches the [`ModeRecord`], which says which ZooKeeper ensemble or raft quorum is in use.
     pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.mode.subscribe()
     }
 
     /// Begins a new epoch, led by `id`.
     pub fn elect(&self, id: ControllerId) -> ControllerEpoch {
-        // Hold the lock, so that no commit passes its epoch check during the election.
+        // Hold the state lock during the election, so that a concurrent commit cannot pass its
+        // epoch check with the old epoch.
         let _state = self.lock();
         self.leadership.send_modify(|it| {
             it.epoch.term += 1;

@@ -1,7 +1,8 @@
-//! A partition's offline, read-only and removed replicas, recorded from `janus.version` 4 on.
+//! A partition's offline, read-only and removed replicas, which the metadata records from
+//! `janus.version` 4 on.
 //!
-//! Most partitions have none. For them this costs one pointer in memory, and they are encoded and
-//! hashed exactly as at earlier versions.
+//! Most partitions have no such replicas. Such a partition needs only one extra pointer in memory,
+//! and is encoded and hashed exactly as at earlier versions.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -27,15 +28,18 @@ pub enum ReplicaState {
 pub struct ReplicaStates {
     pub offline: Vec<BrokerId>,
     pub read_only: Vec<BrokerId>,
-    /// Replicas that lost their eligibility while the ISR was below `min.insync.replicas`
-    /// (KIP-966). Each had all committed records, and may still have them.
+    /// The last known ELR (KIP-966): replicas that lost their eligibility for leadership while the
+    /// ISR was below `min.insync.replicas`. Each had all committed records, and may still have
+    /// them.
     pub last_known_elr: Vec<BrokerId>,
-    /// The latest replicas that were removed while their broker was not active, oldest first.
+    /// The most recent replicas that a reassignment removed while their broker was not active,
+    /// oldest first.
     pub removed: Vec<RemovedReplica>,
     /// The leader epoch that the last unclean election started.
     pub unclean_epoch: Option<i32>,
-    /// Replicas that may have committed records which the last eligible replica lost in an unclean
-    /// shutdown. Each stays listed until it rejoins the ISR. Serialized as entries of `removed`.
+    /// Replicas that may hold the only copy of some committed records, because the last ISR or ELR
+    /// member shut down uncleanly. Each stays listed until it rejoins the ISR. Serialized as
+    /// entries of `removed`.
     #[serde(skip)]
     pub unreconciled: Vec<BrokerId>,
 }
@@ -48,16 +52,17 @@ pub struct RemovedReplica {
 }
 
 impl RemovedReplica {
-    /// A special `leader_epoch` that makes a removed replica keep a non-empty log. A broker may
-    /// delete only records from before the removal's leader epoch, and no record precedes epoch 0.
+    /// A special `leader_epoch` that stops a broker from deleting the records of a removed replica.
+    /// A broker may delete only records written before that epoch, and there are none before epoch
+    /// 0.
     pub const KEEP_RECORDS: i32 = 0;
     /// [`ReplicaStates::unreconciled`] is serialized as extra entries in the list of removed
     /// replicas. This `leader_epoch` value marks those entries.
     const UNRECONCILED: i32 = i32::MIN;
 }
 
-/// A shared, immutable pointer to a partition's [`ReplicaStates`]. It is always `None` if they are
-/// empty, which saves an allocation.
+/// A shared, immutable pointer to a partition's [`ReplicaStates`]. Empty states are always stored
+/// as `None`, which saves an allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionStates(Option<Arc<ReplicaStates>>);
 
@@ -75,7 +80,7 @@ impl PartitionStates {
         self.0.is_none()
     }
 
-    /// The same states, with `broker`'s replica in `state`.
+    /// Returns a copy of `self` in which the replica on `broker` has the given `state`.
     pub fn with(&self, broker: BrokerId, state: ReplicaState) -> Self {
         let mut states = ReplicaStates::clone(self);
         for (listed, brokers) in [
@@ -104,8 +109,8 @@ impl Partition {
         }
     }
 
-    /// The leader epoch of the last unclean election. Elections below `janus.version` 4 are not
-    /// recorded here, but only as a `DeletionProof`.
+    /// The leader epoch of the last unclean election. Below `janus.version` 4 this is `None`,
+    /// because such elections are recorded only in separate `DeletionProof` records.
     pub fn unclean_epoch(&self) -> Option<i32> {
         self.states.unclean_epoch
     }
@@ -151,8 +156,8 @@ impl<'de> Deserialize<'de> for PartitionStates {
     }
 }
 
-/// Reads the field `states` of a partition from JSON. In the binary encoding it reads nothing,
-/// because only the record's variant tells whether states follow (`crate::stored`).
+/// Deserializes a partition's `states` field from JSON. For the binary encoding, reads nothing and
+/// returns the default: there, a separate record variant carries the states (`crate::stored`).
 pub(crate) fn if_named<'de, D: Deserializer<'de>>(from: D) -> Result<PartitionStates, D::Error> {
     match from.is_human_readable() {
         true => PartitionStates::deserialize(from),

@@ -37,8 +37,8 @@ pub enum Record {
     BrokerRemoved(BrokerId),
     Controller(Controller),
     ControllerRemoved(ControllerId),
-    /// A topic, written after its partitions. Partitions without a topic are invisible, so every
-    /// prefix of a topic creation is a valid state.
+    /// A topic. A topic creation writes this record after the partition records. Partitions are
+    /// invisible until their topic exists, so an interrupted creation leaves a valid state.
     Topic(Topic),
     /// Removes the topic, its partitions and its configuration.
     TopicRemoved(Arc<str>),
@@ -47,26 +47,30 @@ pub enum Record {
     /// The whole dynamic configuration of one resource. An empty map removes the configuration.
     Config(Config),
     ProducerIds(ProducerIds),
-    /// An entry of Kafka's `/feature` znode. It is preserved and has no effect.
+    /// An entry of Apache Kafka's `/feature` znode. Janus preserves the entry but does not act on
+    /// it.
     Feature(Feature),
-    /// Names the store (ZooKeeper or raft) that serves the metadata. Releases without mode
-    /// switching never wrote this record.
+    /// Says which store (a ZooKeeper ensemble or a raft quorum) holds the cluster's metadata.
+    /// Releases without mode switching never wrote this record.
     Mode(ModeRecord),
-    /// The highest epoch that any broker had been assigned when a broker was last unregistered, so
-    /// that the epoch of that broker is never reused. A recovery raises it. Registrations do not
-    /// update it, so registered brokers may have higher epochs.
+    /// A lower bound for new broker epochs, so that an unregistered broker's epoch is never reused.
+    /// Unregistering a broker sets it to the highest epoch assigned so far, and a metadata recovery
+    /// raises it. Registered brokers may have higher epochs.
     LastBrokerEpoch(i64),
-    /// The position up to which a mode switch has copied the old store's metadata into this store.
-    /// The image's checksum (fingerprint) excludes it.
+    /// The position up to which a mode switch (between ZooKeeper and raft) has copied the old
+    /// store's metadata into this store. The checksum of the metadata image excludes this record.
     Copied(Position),
-    /// The finalized feature levels. Precedes every record that needs them.
+    /// The finalized feature levels. This record is written before any record that requires those
+    /// levels.
     FeatureLevels(FeatureLevels),
     /// A random id of the cluster and its recent controller terms, used to detect a replaced or
     /// restored metadata store.
     Lineage(Lineage),
-    /// Evidence that allows brokers to remove log data. Exports and znodes call it `Tombstone`.
+    /// Evidence of a topic deletion, reassignment or unclean election, which allows brokers to
+    /// remove log data. Its serialized name in exports and znodes is `Tombstone`.
     DeletionProof(DeletionProof),
-    /// Drops the [`DeletionProof`] with this sequence number.
+    /// Removes the [`DeletionProof`] (a record that allows brokers to delete log data) with this
+    /// sequence number.
     DeletionProofRemoved(u64),
     Acls(ResourceAcls),
     UserCredential(UserCredential),
@@ -83,8 +87,8 @@ pub struct Cluster {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Broker {
     pub id: BrokerId,
-    /// Increases with every registration of a new incarnation. Requests with an earlier epoch are
-    /// rejected.
+    /// The broker epoch. It increases whenever a new process of this broker registers. Requests
+    /// with an earlier epoch are rejected.
     pub epoch: i64,
     /// A random id that the broker generates at startup. Registering again with the same id keeps
     /// the broker epoch.
@@ -140,11 +144,11 @@ pub type BrokerIds = SmallVec<[BrokerId; 4]>;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Partition {
     pub id: TopicPartition,
-    /// Preference order: the first replica is the preferred leader.
+    /// The assigned replicas, in order of preference: the first is the preferred leader.
     pub replicas: BrokerIds,
     pub isr: BrokerIds,
-    /// Eligible leader replicas (KIP-966): left the ISR while it was below `min.insync.replicas`,
-    /// and hold everything up to the high watermark.
+    /// Eligible leader replicas (KIP-966): replicas that left the ISR while it was below
+    /// `min.insync.replicas`, and so have all records up to the high watermark.
     pub elr: BrokerIds,
     pub last_known_leader: Option<BrokerId>,
     pub leader: Option<BrokerId>,
@@ -153,12 +157,12 @@ pub struct Partition {
     /// Increases with any change. Fences concurrent changes of the ISR.
     pub partition_epoch: i32,
     /// Whether the leader was elected uncleanly and has not finished recovery. A leader change
-    /// clears this flag, because the loss of records was accepted for one election only.
+    /// clears this flag, because consent to data loss applies only to one election.
     pub recovering: bool,
     pub adding_replicas: BrokerIds,
     pub removing_replicas: BrokerIds,
-    /// The replica states, such as offline or read-only. Empty below `janus.version` 4, and then
-    /// absent from the encoding and the fingerprint.
+    /// The replica states, such as offline or read-only. Always empty below `janus.version` 4.
+    /// Empty states are omitted from the encoding and from the metadata checksum.
     #[serde(
         default,
         skip_serializing_if = "PartitionStates::is_empty",
@@ -171,7 +175,8 @@ pub struct Partition {
 pub enum ConfigResource {
     Topic(Arc<str>),
     Broker(BrokerId),
-    /// The default of all brokers (an empty resource name on the wire, `<default>` in ZooKeeper).
+    /// The cluster-wide default broker config (an empty resource name on the wire, `<default>` in
+    /// ZooKeeper).
     BrokerDefault,
     Group(Arc<str>),
     ClientMetrics(Arc<str>),
@@ -183,12 +188,12 @@ pub struct Config {
     pub values: BTreeMap<String, String>,
 }
 
-/// All producer ids below `next` have been allocated in blocks.
+/// The state of producer id allocation. All ids below `next` have been given to brokers in blocks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ProducerIds {
     pub next: i64,
-    /// The broker that received the last block, as in Kafka's znode and record; -1 if there is
-    /// none.
+    /// The broker that received the last block of producer ids, as in Kafka's znode and record; -1
+    /// if no block was allocated.
     pub broker: BrokerId,
     pub broker_epoch: i64,
 }

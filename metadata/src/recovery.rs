@@ -21,18 +21,19 @@ use crate::{
 };
 
 /// How much a metadata recovery adds to leader, partition and broker epochs, to avoid reusing any.
-/// No partition changes this often between the saving of a metadata copy and the loss of the store.
+/// It exceeds the number of changes that a partition can have had since the recovered metadata was
+/// saved.
 pub const EPOCHS_SKIPPED: i32 = 100_000;
-/// How far a recovery advances producer ids: 100,000 blocks.
+/// How much a metadata recovery adds to the next producer id, to avoid reusing ids: 100,000 blocks.
 const PRODUCER_IDS_SKIPPED: i64 = 100_000_000;
-/// The time from which the minimum leader epoch of a recovery grows by one per second: 2026-01-01
-/// in Unix time.
+/// 2026-01-01 in Unix time. A metadata recovery assigns leader epochs of at least the number of
+/// seconds since this date, so that a later recovery assigns higher epochs.
 const CLOCK_ORIGIN: Duration = Duration::from_secs(1_767_225_600);
-/// Caps the minimum leader epoch of a recovery, so that a clock that is far ahead uses at most half
-/// of the leader epochs.
+/// Caps the leader epoch that a metadata recovery derives from the current time, so that a clock
+/// set far in the future uses up at most half of the epoch range.
 const CLOCK_EPOCHS_MAX: u64 = 1 << 30;
-/// Caps the clock from which a recovery derives the next producer id. That keeps producer ids below
-/// 2^53, so that JSON tools do not round them in an export.
+/// Caps the Unix time, in milliseconds, from which a metadata recovery derives the next producer
+/// id. This keeps producer ids below 2^53, so that JSON tools do not round them in an export.
 const CLOCK_MS_MAX: u128 = 8_000_000_000_000;
 
 /// A command that the active controller executes while the cluster recovers from lost metadata.
@@ -70,8 +71,8 @@ pub struct RestoreTopic {
 }
 
 impl RestoreTopic {
-    /// The records that restore the topic, replacing any other topic of that name. The new
-    /// partitions have no leader until their replicas report their log ends.
+    /// Builds the metadata records that restore this topic, replacing any other topic of that name.
+    /// The new partitions have no leader until their replicas report their log end offsets.
     pub fn records(&self, image: &ClusterImage) -> Vec<Record> {
         let name = &self.name;
         let existing = image.topic_by_id(&self.id).map(|topic| topic.partitions);
@@ -109,8 +110,9 @@ impl RestoreTopic {
 }
 
 /// Returns the controller epoch and offset that tell how recent a store's metadata is. During or
-/// after a mode switch they may differ from `read_at`, which the store itself reports. Returns
-/// `None` if a mode switch has only partly copied the metadata into this store.
+/// after a switch between ZooKeeper and raft, they may differ from `read_at`, the position that the
+/// store itself reports. Returns `None` if such a switch has only partly copied the metadata into
+/// this store.
 pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Option<Position> {
     let mode = image.mode.as_deref();
     let next = mode.and_then(|mode| mode.next.as_ref());
@@ -119,8 +121,9 @@ pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Optio
         // store. That is `None` until the first full copy is complete.
         return image.copied;
     }
-    // A ZooKeeper ensemble that the cluster is about to switch back to is opened with a newer
-    // generation, but still holds the metadata of the generation in which it last served.
+    // Take the generation (the count of metadata stores that the cluster has used) from the stored
+    // mode record, not from `read_at`. During a switch back to ZooKeeper, `read_at` has the new
+    // generation while the znodes still hold old metadata.
     let generation = match mode {
         None => FIRST_GENERATION,
         Some(mode) if mode.serves.is(store) => mode.generation,
@@ -137,7 +140,8 @@ pub fn last_broker_epoch(image: &ClusterImage) -> i64 {
     registered.chain(image.last_broker_epoch.as_deref().copied()).max().unwrap_or(0)
 }
 
-/// The lowest leader and partition epoch that a recovery assigns at Unix time `now`.
+/// The lowest leader epoch and partition epoch that a metadata recovery assigns at Unix time `now`.
+/// It grows with time, so that a later recovery does not reuse an earlier one's epochs.
 pub fn first_epoch(generation: u32, now: Duration) -> i32 {
     let seconds = now.saturating_sub(CLOCK_ORIGIN).as_secs();
     let skipped = u64::from(generation) * EPOCHS_SKIPPED as u64;
@@ -151,8 +155,8 @@ pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) ->
     let skip = |last: i64, skipped: i64, clock: i64| {
         last.saturating_add(skipped).max(clock + i64::from(generation) * skipped)
     };
-    // Skip ahead even if the surviving metadata has no producer ids, because the lost store may
-    // have allocated some later.
+    // Advance the next producer id even if the surviving metadata records no allocation, because
+    // the lost store may have allocated ids after that metadata was saved.
     let none = ProducerIds { next: 0, broker: -1, broker_epoch: -1 };
     let ids = copy.producer_ids.as_deref().cloned().unwrap_or(none);
     // The minimum producer id grows with the clock, by one block of 1000 per millisecond.
@@ -233,7 +237,8 @@ mod tests {
         let found =
             |records: &[Record]| position(&ensemble, &ClusterImage::from_records(records), at(3));
         assert_eq!(found(&[mode(3, &ensemble, None)]), Some(at(3)));
-        // Generation 2 runs on raft, so the metadata left in ZooKeeper is that of generation 1.
+        // The mode record says that the cluster's second store (generation 2) is a raft quorum, so
+        // ZooKeeper must still hold the metadata of generation 1.
         assert_eq!(found(&[mode(2, &raft, None)]), Some(at(1)));
         assert_eq!(found(&[mode(2, &raft, Some(&ensemble))]), None);
         let copied = [mode(2, &raft, Some(&ensemble)), Record::Copied(at(2))];

@@ -36,8 +36,9 @@ pub trait MetadataStore: Send + Sync {
         Vec::new()
     }
 
-    /// Returns why this store must not be used, if the last open or load found that it contradicts
-    /// earlier metadata, for example because it was wiped.
+    /// Returns why this store must not be used, or `None` if it may be. The last open or load may
+    /// have found that the store contradicts metadata seen earlier, for example because it was
+    /// wiped.
     fn conflict(&self) -> Option<Conflict> {
         None
     }

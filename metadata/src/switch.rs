@@ -18,8 +18,8 @@ use uuid::Uuid;
 
 use crate::{CommitError, ControllerEpoch, ControllerId, Position, Record};
 
-/// The store generation of a cluster that has never switched between ZooKeeper and raft. Such a
-/// store may have no [`ModeRecord`].
+/// The generation of a cluster's original metadata store. Each switch between ZooKeeper and raft
+/// increases the generation. The original store may have no [`ModeRecord`].
 pub const FIRST_GENERATION: u32 = 1;
 
 /// Identifies a metadata store: a ZooKeeper ensemble or a raft quorum.
@@ -90,8 +90,8 @@ impl Store {
 }
 
 impl StoreId for Store {
-    /// All ZooKeeper ensembles compare as the same store. Only one is in use at a time, and the
-    /// generation distinguishes them.
+    /// Treats all ZooKeeper ensembles as equal, because a cluster uses only one at a time. The
+    /// generation, which increases with every mode switch, tells successive ensembles apart.
     fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Raft { group, .. }, Self::Raft { group: other, .. }) => group == other,
@@ -105,13 +105,14 @@ impl StoreId for Store {
 /// a mode switch, the old store's record names the new store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeRecord<S = Store> {
-    /// The generation of the serving store. It increases with every mode switch or recovery.
+    /// The sequence number of the metadata store that is in use. It increases with every mode
+    /// switch or recovery.
     pub generation: u32,
     pub serves: S,
     /// The target store of the switch in progress.
     pub next: Option<S>,
-    /// When the previous store stopped accepting changes, in Unix milliseconds; 0 if no switch led
-    /// to this store.
+    /// When a mode switch stopped changes to the previous metadata store, in Unix milliseconds; 0
+    /// if this store was not the target of a switch.
     pub left_at_ms: i64,
 }
 
@@ -127,8 +128,8 @@ pub struct Hint<S = Store> {
     /// The store that the cluster is switching to. It stays set after the switch is committed,
     /// until this controller sees that store in use.
     pub target: Option<S>,
-    /// Stores with a generation below this number were declared lost by an operator. This
-    /// controller never uses them again, even if they come back. 0 if no store was lost.
+    /// An operator has declared lost every metadata store whose generation (sequence number) is
+    /// below this value. This controller never uses such a store again. 0 if no store was lost.
     #[serde(default)]
     pub lost_before: u32,
 }
@@ -160,7 +161,8 @@ impl Hint {
 
 impl<S: StoreId> Hint<S> {
     /// Returns this controller's view of which store has the metadata, updated with `seen`. If the
-    /// generation changes, the controller loses any leadership, even if the store is the same.
+    /// update changes `generation`, this controller must stop leading, even if the store is the
+    /// same.
     pub fn learn(&self, seen: Seen<'_, S>) -> Self {
         let at = |generation, home: &S, target: Option<&S>| {
             let target = target.filter(|target| !target.is(home)).cloned();
@@ -172,8 +174,9 @@ impl<S: StoreId> Hint<S> {
             Seen::Home(mode) if mode.serves.is(&self.home) => {
                 at(mode.generation, &self.home, mode.next.as_ref())
             }
-            // The old store (`home`) has committed the switch. Keep it open until the new store is
-            // seen in use, because the new store's leader must read this record from it.
+            // The old store's mode record says that the switch is committed. Keep the old store
+            // open until the new one is in use, because the new store's leader must read that
+            // record.
             Seen::Home(mode) => at(self.generation, &self.home, Some(&mode.serves)),
             Seen::Target(mode) if mode.generation <= self.generation => self.clone(),
             Seen::Target(mode) => match &self.target {
@@ -196,8 +199,8 @@ impl<S: StoreId> Hint<S> {
     /// Whether the store that this controller believes has the metadata (`home`) is really in use,
     /// so that its leader is the active controller. `mode` is the record read from that store.
     ///
-    /// A record of an older generation belongs to a store that was lost and came back. A record of
-    /// a newer generation must first be passed to [`Self::learn`].
+    /// A record whose `generation` is lower than this controller's comes from a lost store that has
+    /// reappeared. A record with a higher one must first be passed to [`Self::learn`].
     pub fn serves(&self, mode: Option<&ModeRecord<S>>) -> bool {
         if self.generation < self.lost_before {
             return false;
@@ -209,8 +212,9 @@ impl<S: StoreId> Hint<S> {
     }
 }
 
-/// Whether a store accepts a commit from a controller of `generation`. `stored` is the store's
-/// current [`ModeRecord`], and `new` is the one in the commit, if any.
+/// Whether a store accepts a commit from a controller of `generation`, a number that every mode
+/// switch increases. `stored` is the store's current [`ModeRecord`], and `new` is the one in the
+/// commit, if any.
 ///
 /// A mode switch raises the stored generation, which fences further writes to the old store. The
 /// stored generation never decreases.
@@ -245,9 +249,10 @@ pub fn check(
     Err(CommitError::Fenced { ours: epoch, current })
 }
 
-/// Whether the `target` store of a mode switch accepts a metadata image from the source store. The
-/// image's mode record (`sent`) must name this target. That record and the image's `position` must
-/// be at least as new as those that the target already has (`stored` and `copied`).
+/// Whether the `target` store of a mode switch accepts a metadata image that is copied from the
+/// source store. The image's mode record (`sent`) must name this target. `sent` must not be older
+/// than the target's mode record (`stored`), and `position` must not be older than what the target
+/// has already `copied`.
 pub fn follows<S: StoreId, P: PartialOrd>(
     target: &S,
     stored: Option<&ModeRecord<S>>,
@@ -268,9 +273,9 @@ pub struct Confirmation<S = Store, P = (Position, u64)> {
     pub holds: P,
 }
 
-/// Builds the [`ModeRecord`] that commits a mode switch, from the current record `mode`. Returns
-/// `None` until the target store has confirmed that it holds the active controller's latest
-/// metadata, which `decided` identifies.
+/// Builds the [`ModeRecord`] that commits a mode switch, from the current record `mode`. `decided`
+/// identifies the active controller's latest metadata. Returns `None` until the target store has
+/// confirmed that it holds that metadata.
 pub fn successor<S: StoreId, P: PartialEq>(
     mode: &ModeRecord<S>,
     decided: &P,

@@ -49,8 +49,8 @@ pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), T
         return Ok(());
     }
     let ours: BTreeSet<Uuid> = random_ids(source).collect();
-    // Also compare the ids generated at bootstrap. Other ids can match if the same servers
-    // bootstrapped a second store, for example under a mistyped chroot.
+    // Also compare the random ids that the two stores generated at bootstrap. Server ids alone can
+    // match if the same servers bootstrapped a second store, for example under a mistyped chroot.
     let bootstrapped_apart =
         bootstrap_id(source).zip(bootstrap_id(found)).is_some_and(|(a, b)| a != b);
     if random_ids(found).any(|id| ours.contains(&id))
@@ -61,9 +61,10 @@ pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), T
     Err(TargetError::OtherCluster { topics: found.topics.len(), brokers: found.brokers.len() })
 }
 
-/// Checks that `target`, which contains `found`, may be overwritten: it is empty, or the cluster of
-/// `source` switched away from it, was copying to it, or declared it lost. Stores of generations
-/// below `lost_before` were declared lost.
+/// Checks that a mode switch may overwrite `found`, the metadata in its `target` store. That is
+/// allowed if the target is empty, or if this cluster (`source`) has stopped using it, was copying
+/// metadata to it, or declared it lost. A store counts as lost if its generation (sequence number)
+/// is below `lost_before`.
 pub fn check_overwrite(
     source: &ClusterImage,
     target: &Store,
@@ -76,8 +77,8 @@ pub fn check_overwrite(
     if theirs > ours || (serves && theirs == ours) {
         return Err(TargetError::Diverged(theirs));
     }
-    // A target with a topic that this cluster lacks is either an old backup, or the store of a
-    // cluster that this one was cloned from. Do not overwrite it.
+    // Do not overwrite a target store that has a topic which this cluster lacks. That store is
+    // either an old backup, or belongs to a cluster that this one was cloned from.
     if serves
         && theirs >= lost_before
         && let Some(topic) = found.topics.values().find(|it| source.topic_by_id(&it.id).is_none())

@@ -13,15 +13,15 @@ use crate::features::{Level, REPLICA_STATES};
 use crate::log_report::{LogReports, LogState, OpenLog, electable, most_complete};
 use crate::{BrokerId, BrokerIds, ClusterImage, DeletionCause, Partition, ReplicaState};
 
-/// The `janus.version` that this election needs. At lower levels, brokers do not report the log
-/// ends that it compares.
+/// The minimum `janus.version` for unclean recovery. At lower levels, brokers do not report the log
+/// end offsets that this election compares.
 pub const LEVEL: Level = 3;
 
-/// Elects the last eligible replica after its unclean shutdown, unless another replica has a more
-/// complete log. Returns `None` if the election has to wait.
+/// Chooses a leader after the last ISR or ELR member has returned from an unclean shutdown: that
+/// replica, unless another has a more complete log. Returns `None` if the election has to wait.
 ///
-/// It needs the log ends of the last eligible replica, the [`required_replicas`], and all other
-/// replicas that have an entry in `reports`, even an empty one.
+/// The election needs the log end offsets of the returning replica, the [`required_replicas`], and
+/// all other replicas that have an entry in `reports`, even an empty one.
 pub fn elect(
     image: &ClusterImage,
     topic_id: Uuid,
@@ -44,8 +44,8 @@ pub fn elect(
             _ => return None,
         }
     }
-    // Elect no leader if the last eligible replica has no log: only an operator may accept that
-    // loss.
+    // Elect no leader if the last ISR or ELR member has no usable log. Electing another replica
+    // could lose data, which only an operator may accept.
     if image.level() >= REPLICA_STATES && logs.iter().all(|(id, _)| *id != last) {
         return None;
     }
@@ -79,21 +79,21 @@ fn candidates(
     unclean_epoch: impl FnOnce() -> Option<i32>,
 ) -> BrokerIds {
     let only_last = BrokerIds::from_iter([last]);
-    // Below `janus.version` 4, elect the last eligible replica even if its log is offline, so that
-    // no other replica replaces that log.
+    // The log of `last` (the last ISR or ELR member) can be offline here only below `janus.version`
+    // 4. Elect `last` anyway, so that its log is not overwritten from another leader.
     let Some(&(_, own)) = logs.iter().find(|(id, _)| *id == last) else { return only_last };
     if own.end.epoch.is_none() {
-        // The last eligible replica's log is empty, so leader epochs cannot show whether another
-        // log diverged from it. Consider another log only if it extends past `end`, and its high
-        // watermark has reached `end`.
+        // The log of `last` (the last ISR or ELR member) is empty, so leader epochs cannot show
+        // whether another log diverged from it. Keep another log as a candidate only if it extends
+        // past `end` and its high watermark has reached `end`.
         let end = own.end.offset;
         logs.retain(|(id, log)| *id == last || log.committed.offset >= end && log.end.offset > end);
     }
     if most_complete(logs.clone()).contains(&last) {
         return only_last;
     }
-    // Ignore logs that end before the epoch of the last unclean election: records that it discarded
-    // must not reappear.
+    // Ignore logs whose last leader epoch precedes the last unclean election, so that records
+    // discarded by that election do not reappear.
     let unclean_epoch = unclean_epoch();
     logs.retain(|(id, log)| *id == last || log.end.epoch >= unclean_epoch);
     Some(most_complete(logs)).filter(|best| !best.contains(&last)).unwrap_or(only_last)

@@ -46,7 +46,8 @@ use test_each_file::test_each_path;
 test_each_path! { in "metadata/tests/scripts" => run }
 
 fn run(path: &Path) {
-    // The macro embeds an absolute path, which is wrong if another clone built this test.
+    // Use a relative path, because the absolute path that the test macro embeds is wrong if the
+    // test binary was built in another checkout.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut Runner::default(), path).expect("goldenscript failed")
 }

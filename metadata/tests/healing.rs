@@ -11,7 +11,8 @@ use metadata::{
 const DELAY: u64 = 60;
 const TOPIC_ID: Uuid = Uuid::from_u128(9);
 
-/// Brokers 1 and 4, 2 and 5, and 3 and 6 share a rack. Brokers 1 to 3 have four partitions of 100 bytes.
+/// A test cluster of six brokers in three racks: {1, 4}, {2, 5} and {3, 6}. Brokers 1 to 3 host
+/// four partitions of 100 bytes each.
 struct Cluster {
     image: ClusterImage,
     healer: Healer,
@@ -72,7 +73,8 @@ impl Cluster {
             .for_each(|it| self.image.apply(it));
     }
 
-    /// Runs the healer for `seconds` of simulated time. Returns how many reassignments it started.
+    /// Runs the healer, which reassigns the replicas of lost brokers, for `seconds` of simulated
+    /// time. Returns how many reassignments it started.
     fn run(&mut self, seconds: u64) -> usize {
         let mut moves = 0;
         for _ in 0..seconds {

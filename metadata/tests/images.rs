@@ -156,8 +156,8 @@ fn a_topic_recreated_with_another_id_is_removed_and_created() {
     assert_eq!(first.delta(&second), [Record::TopicRemoved("orders".into()), topic(2)]);
 }
 
-/// An image with `topics` topics of eight partitions each: more entries than fit in one node of the
-/// maps.
+/// An image with `topics` topics of eight partitions each, so that the image's tree maps span
+/// several nodes.
 fn large(topics: usize) -> ClusterImage {
     let records = (0..topics).flat_map(|number| topic_records(&format!("topic-{number}"), number));
     ClusterImage::from_records(&records.collect::<Vec<_>>())

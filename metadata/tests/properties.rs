@@ -25,12 +25,12 @@ struct World {
     image: ClusterImage,
     data: BTreeMap<TopicPartition, Data>,
     script: Script,
-    /// The highest leader epoch and partition epoch seen for each partition of a topic id.
+    /// The highest (leader epoch, partition epoch) seen so far, by topic id and partition.
     epochs: BTreeMap<(Uuid, TopicPartition), (i32, i32)>,
     producer_ids: i64,
 }
 
-/// The acknowledged records of one partition.
+/// The test model's record of which replicas have a partition's acknowledged records.
 #[derive(Clone, Debug, Default)]
 struct Data {
     /// The replicas that have all acknowledged records. If empty, some records are permanently
@@ -51,8 +51,8 @@ impl World {
         }
     }
 
-    /// Decides and commits one step. With `cut`, only that many records are committed, and then a
-    /// new controller takes over.
+    /// Runs one random step as a controller command and commits its records. `cut` simulates a
+    /// controller crash: only that many records are committed, and a new controller takes over.
     fn run(&mut self, step: &Step, cut: Option<usize>) {
         let Some(command) = self.script.command(&self.image, step) else { return };
         let encoded = metadata::codec::encode_command(&command);
@@ -150,8 +150,8 @@ impl World {
             data.complete.extend(after.isr.iter().filter(|it| !known.isr.contains(it)));
         }
         let Some(leader) = after.leader.filter(|it| known.leader != Some(*it)) else { return };
-        // A replica that joins the ISR may become the leader at once, if the request completed a
-        // reassignment.
+        // An election by AlterPartition is never unclean: that request can add a replica to the ISR
+        // and make it the leader in one step, by completing a reassignment.
         let unclean = !known.isr.contains(&leader)
             && !known.elr.contains(&leader)
             && !matches!(command, Command::AlterPartition(_));
@@ -183,7 +183,8 @@ impl World {
         }
     }
 
-    /// An unregistered broker is assumed to have lost all its data.
+    /// Updates the model when `command` unregisters a broker: its replicas count as having lost all
+    /// data.
     fn forget_unregistered(&mut self, record: &Record, command: &Command) {
         let Command::UnregisterBroker { id } = command else { return };
         if !self.defaults.elr_enabled {
@@ -198,8 +199,8 @@ impl World {
         }
     }
 
-    /// Leaders with enough in-sync replicas acknowledge new records, so replicas outside the ISR
-    /// fall behind.
+    /// Models an acknowledged write to each partition that has a leader and enough in-sync
+    /// replicas. Afterwards, only the ISR members have all acknowledged records.
     fn acknowledge(&mut self) {
         self.data.retain(|id, _| self.image.partitions.contains_key(id));
         for (id, data) in &mut self.data {

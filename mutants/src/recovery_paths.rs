@@ -55,12 +55,13 @@ recovery_paths! {
     RepairFromStray = "repair-from-stray",
     /// A replica went offline.
     ReplicaOffline = "replica-offline",
-    /// A replica whose log was lost started with an empty one.
+    /// A replica whose log was lost started again with an empty log.
     LostLogReplaced = "lost-log-replaced",
     /// A replica that lost its log stayed offline, because no log directory had space to replicate
     /// it again.
     CopyDeferred = "copy-deferred",
-    /// A log that was still being re-replicated after its loss was deleted to free disk space.
+    /// A broker freed disk space by deleting the incomplete copy of a lost log that it was
+    /// re-replicating.
     CopyDropped = "copy-dropped",
     /// A log directory became full.
     DirectoryFull = "directory-full",
@@ -83,7 +84,8 @@ static REACHED: AtomicU64 = AtomicU64::new(0);
 
 const _: () = assert!(RecoveryPath::ALL.len() <= 64);
 
-/// Records that this process has taken `path`.
+/// Records that this process has executed the fault recovery code `path`, for the simulation's
+/// coverage report.
 #[inline]
 pub fn reach(_path: RecoveryPath) {
     #[cfg(feature = "possible")]

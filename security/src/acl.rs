@@ -119,7 +119,7 @@ impl ResourcePattern {
         Self { resource_type, pattern_type, name: name.into() }
     }
 
-    /// Whether the pattern applies to the resource of its type with this name.
+    /// Whether this pattern matches the resource called `name`. The resource type is not checked.
     pub fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => *self.name == *name || *self.name == *WILDCARD,

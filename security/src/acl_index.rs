@@ -22,7 +22,7 @@ impl Acls {
         self.0.is_empty()
     }
 
-    /// Whether `other` is an unmodified clone.
+    /// Whether `other` is an unmodified clone of `self`, by pointer comparison.
     pub fn ptr_eq(&self, other: &Self) -> bool {
         (self.is_empty() && other.is_empty()) || self.0.ptr_eq(&other.0)
     }
@@ -98,7 +98,8 @@ impl Acls {
         found
     }
 
-    /// The patterns that apply to a resource: their type, name and entries.
+    /// Returns the pattern type, pattern name and ACL entries of each pattern that matches a
+    /// resource.
     pub(crate) fn covering<'a>(
         &'a self,
         resource_type: ResourceType,
@@ -125,9 +126,9 @@ fn literals<'a>(names: &'a ByName, name: &str) -> impl Iterator<Item = Named<'a>
     names.get_key_value(name).into_iter().chain(wildcard)
 }
 
-/// The ACL resource names that are prefixes of `name`, longest first. On reaching a key that is not
-/// a prefix, the search jumps to the common prefix of that key and `name`, since every remaining
-/// match is at most that long.
+/// Iterates over the ACL resource names that are prefixes of `name`, longest first. It searches the
+/// sorted map backward. After a key that is not a prefix, it skips ahead to the part that this key
+/// shares with `name`, because no longer prefix can remain.
 fn prefixes<'a>(names: &'a ByName, name: &'a str) -> impl Iterator<Item = Named<'a>> {
     let mut bound = Some(name.len());
     std::iter::from_fn(move || {

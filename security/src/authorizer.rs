@@ -51,7 +51,7 @@ pub enum Decision {
 pub struct Authorizer {
     pub super_users: BTreeSet<Principal>,
     pub allow_if_no_acl: bool,
-    /// Denials are logged, but not enforced.
+    /// If true, authorization denials are only logged, and the request is allowed.
     pub audit_only: bool,
 }
 
@@ -87,15 +87,16 @@ impl Authorizer {
             self.decide(acls, client, Operation::Write.on(ResourceType::Topic, name))
                 == Decision::Allowed
         };
-        // Test for a wildcard ACL with the empty topic name, which no other pattern matches.
+        // First check for a wildcard ACL, by authorizing the empty topic name: only a wildcard
+        // matches it.
         allows("")
             || acls.iter().any(|(pattern, entries)| {
                 pattern.resource_type == ResourceType::Topic
                     && applicable(entries, client, Operation::Write).next().is_some()
                     && match pattern.pattern_type {
                         PatternType::Literal => allows(&pattern.name),
-                        // Test a name longer than the prefix, because a literal DENY of the prefix
-                        // itself leaves the other names allowed.
+                        // For a prefixed ACL, authorize a topic name that extends the prefix. The
+                        // prefix itself may have a literal DENY that does not affect longer names.
                         PatternType::Prefixed => allows(&format!("{}\0", pattern.name)),
                     }
             })

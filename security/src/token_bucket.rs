@@ -9,7 +9,8 @@ use std::time::Duration;
 /// one overflow bucket.
 const BUCKETS_MAX: usize = 100_000;
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
-/// The number of samples per [`Limit::retention`] window. Usage expires one sample at a time.
+/// The number of intervals into which the [`Limit::retention`] window is divided. Recorded usage
+/// expires one interval at a time.
 const SAMPLES: u32 = 11;
 /// The longest throttle time that the protocol can carry.
 const DEBT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
@@ -17,11 +18,12 @@ const DEBT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 #[derive(Clone, Copy, Debug)]
 pub struct Limit {
     pub per_second: f64,
-    /// An idle client saves up tokens for at most this time.
+    /// The bucket's capacity, as the time that it takes to fill at `per_second`.
     pub burst: Duration,
-    /// The maximum throttle time. Usage that would throttle a client for longer is dropped.
+    /// The maximum throttle time. Any usage beyond what this time would refill is not charged.
     pub debt_max: Duration,
-    /// The sliding window after which a client's usage no longer counts toward its quota, if any.
+    /// How long a client's usage counts toward its quota (a sliding window). `None` means until the
+    /// bucket has refilled.
     pub retention: Option<Duration>,
 }
 
@@ -81,7 +83,8 @@ impl Bucket {
     }
 }
 
-/// One bucket per key. `now` is always the reading of one monotonic clock.
+/// A set of token buckets, one per key. Every `now` argument must come from the same monotonic
+/// clock.
 #[derive(Debug)]
 pub struct TokenBuckets<K>(Mutex<State<K>>);
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// The maximum number of entries at `/events`.
 const KEPT: usize = 256;
 
-/// The parameters of `/recorder`.
+/// The query parameters of the `/recorder` HTTP endpoint, which returns recorded events.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Query<'a> {
     pub cursor: Cursor,
@@ -31,7 +31,8 @@ impl<'a> Query<'a> {
                 _ => return None,
             }
         }
-        // Reject `after` without `process`, because sequence numbers restart with each process.
+        // Reject an `after` sequence number without the `process` parameter, because sequence
+        // numbers restart with each server process.
         Some(query).filter(|it| it.cursor.after == 0 || it.cursor.process != 0)
     }
 }

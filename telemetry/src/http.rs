@@ -31,7 +31,8 @@ use crate::{Page, events};
 /// connection evicts the oldest.
 const PENDING_MAX: usize = 1_024;
 const GRACE_PERIOD: Duration = Duration::from_millis(10);
-/// The limit on concurrent requests whose responses can be large or slow: all but health probes.
+/// The maximum number of concurrent HTTP requests other than health probes. Their responses can be
+/// large or slow.
 const PAGES_MAX: usize = 8;
 const PROBES: [&str; 3] = ["/healthz", "/readyz", "/in-sync"];
 /// The maximum size of an HTTP request line and its headers.

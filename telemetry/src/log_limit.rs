@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 const WINDOW: Duration = Duration::from_secs(10);
 const LINES_PER_WINDOW: u64 = 10;
 
-/// Logs at most ten warnings in ten seconds. The first one after that reports how many were dropped.
+/// A rate limiter that logs at most ten warnings in ten seconds. The next warning that is logged
+/// reports how many were suppressed.
 #[derive(Debug, Default)]
 pub struct LogLimit {
     /// The start of the current rate limit window, and the number of warnings in it.

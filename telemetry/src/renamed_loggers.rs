@@ -1,5 +1,5 @@
-//! Keeps a `RUST_LOG` that was written for 0.2.0 working. A logger's name is its module path, so it
-//! changes when code moves.
+//! Keeps `RUST_LOG` settings from release 0.2.0 working. A logger's name is its module path, so the
+//! name changes when code moves.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::Directive;

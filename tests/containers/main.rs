@@ -12,7 +12,7 @@ use project::{Project, podman};
 use tests::{Program, eventually, report};
 
 const TOPIC: &str = "--topic orders";
-/// How many records are written while a container is killed.
+/// The number of records that the test produces in the run during which it kills a container.
 const RECORDS: u32 = 1500;
 /// The interval between two produced records.
 const PACE: Duration = Duration::from_millis(4);

@@ -99,7 +99,7 @@ impl Drop for Project {
                 report(format!("--- {container}\n{}{}", log.stdout, log.stderr));
             }
         }
-        // Ignore errors: the next run reveals any leftovers.
+        // Ignore cleanup errors. Any leftover containers show up in the next test run.
         let _ = self.compose("down --volumes");
     }
 }

@@ -30,7 +30,8 @@ fn exchange(name: &str, program: Program) -> String {
         .argument(name)
         .variable("DOCKER_HOST", &host)
         .variable("TESTCONTAINERS_HOST_OVERRIDE", "localhost")
-        // Python otherwise assumes Docker in Docker when the tests themselves run in a container.
+        // Set the connection mode explicitly. If these tests run in a container, Python's
+        // Testcontainers would otherwise assume Docker-in-Docker.
         .variable("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
         // Disable the Testcontainers features that would pull an image.
         .variable("TESTCONTAINERS_RYUK_DISABLED", "true")

@@ -21,7 +21,8 @@ static READABLE: [Acl; 2] = [
     Acl::new_const(Permission::READ, "world", "anyone"),
 ];
 
-/// Starts a session. Its reconnections use reloaded certificates.
+/// Starts a ZooKeeper session. If the TLS certificates are reloaded later, the client uses the new
+/// ones when it reconnects.
 pub(crate) async fn connect(
     security: &Security,
     mut connector: Connector,

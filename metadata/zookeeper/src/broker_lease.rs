@@ -20,8 +20,8 @@ use crate::znodes::{BROKER_IDS, coordination};
 
 /// Backoff before a new session is requested.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// The timeout for deleting the broker's znode. After it, the znode remains until the session
-/// expires.
+/// How long to wait for the deletion of the broker's ephemeral znode. If the deletion times out,
+/// the znode remains until the session expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The contents of a broker's znode, and the ensemble that stores it.
@@ -29,7 +29,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct BrokerLeaseConfig {
     /// `host:port,...` followed by an optional chroot, as received from the controller.
     pub connect: String,
-    /// Overrides server addresses in `connect`, to route connections through a proxy.
+    /// Maps a server address in `connect` to the address to use instead, such as that of a proxy.
     pub server_address_map: BTreeMap<String, String>,
     pub security: Security,
     /// The requested ZooKeeper session timeout. The ensemble may negotiate a different one.
@@ -40,7 +40,8 @@ pub struct BrokerLeaseConfig {
     pub rack: Option<String>,
 }
 
-/// A broker's ephemeral znode, recreated in each new session until it is released or dropped.
+/// A broker's liveness lease: its ephemeral znode, which is recreated in each new ZooKeeper session
+/// until the lease is released or dropped.
 ///
 /// Dropping the lease acts like a process crash: the znode stays until the session expires.
 pub struct BrokerLease {
@@ -93,11 +94,12 @@ struct Holder {
     released: mpsc::Receiver<oneshot::Sender<()>>,
 }
 
-/// Why this lease no longer holds the znode.
+/// Why a broker stopped holding its ephemeral znode.
 enum Stop {
     Released,
-    /// Another session recreated the znode: another process of this broker, or an earlier lease of
-    /// this process whose last request was delayed.
+    /// Another ZooKeeper session recreated the broker's znode. That session belongs to another
+    /// process with this broker id, or is an earlier session of this process whose request was
+    /// delayed.
     Replaced,
 }
 
@@ -157,8 +159,8 @@ impl Holder {
                 _ = watcher.changed() => {}
                 error = &mut leased => return Err(error),
                 Some(done) = self.released.recv() => {
-                    // Delete the znode only if this session still owns it: another lease of this
-                    // broker may have just taken it over.
+                    // Delete the broker's znode only if this session still owns it, because a newer
+                    // session of the same broker may have just recreated it.
                     client.sync("/").await.ok();
                     let current = client.check_stat(&path).await.ok().flatten();
                     if current.is_some_and(|it| it.ephemeral_owner == client.session_id().0) {
@@ -171,8 +173,8 @@ impl Holder {
         }
     }
 
-    /// Waits until the znode of the other session is deleted. Two leases that deleted each other's
-    /// znode would loop forever.
+    /// Waits while another session owns this broker's znode. Deleting the znode instead could make
+    /// the two sessions replace each other's znode forever.
     async fn wait_for_deletion(&mut self, client: &Client) -> Result<Stop, Error> {
         self.renewed.send_replace(None);
         let path = format!("{BROKER_IDS}/{}", self.config.broker_id);

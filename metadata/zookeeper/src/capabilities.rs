@@ -10,8 +10,9 @@ use crate::session::{SessionError, is_lost, retried};
 use crate::znodes::plan::CHANGES_BYTES_MAX;
 use crate::znodes::{BASE, JANUS};
 
-/// How many times the largest transaction is tried. A server closes the connection on an oversized
-/// request, but a single disconnect may be a coincidence.
+/// How many times to send a maximum-size transaction before concluding that the server rejects that
+/// size. A server closes the connection on an oversized request, but a single disconnect may be a
+/// coincidence.
 const SIZE_ATTEMPTS: usize = 3;
 
 /// Checks for multi-read support and for write permission on the base znodes.
@@ -39,8 +40,8 @@ pub(crate) async fn check_transaction_size(
 ) -> Result<(), SessionError> {
     let data = vec![0; CHANGES_BYTES_MAX.saturating_sub(2 * ensemble.chroot.len())];
     for _ in 0..SIZE_ATTEMPTS {
-        // Repeat these small reads in each attempt. If they succeed, a disconnect during the large
-        // transaction below is probably caused by its size.
+        // Run these small reads before every attempt, to show that the connection works. A
+        // disconnect during the large transaction below is then probably caused by its size.
         let parents = retried(|| existing_parents(root, ensemble)).await?;
         match dry_run(root, Access::of(&config.security), &parents[..1], &data).await {
             Ok(None) => return Ok(()),
@@ -54,7 +55,8 @@ pub(crate) async fn check_transaction_size(
     Err(config.unsupported(reason).into())
 }
 
-/// Returns the chroot or its nearest existing ancestor, then the base znodes that exist.
+/// Returns the paths under which to test write permission: first the chroot or its nearest existing
+/// ancestor, then each znode of [`BASE`] that exists.
 async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<String>, Error> {
     let mut top = ensemble.chroot.as_str();
     while !top.is_empty() && root.check_stat(top).await?.is_none() {
@@ -69,8 +71,8 @@ async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<Stri
     Ok(parents)
 }
 
-/// Creates and deletes a child of each parent, then fails the transaction on purpose. Returns why
-/// the ensemble rejected an earlier operation, if it did.
+/// Tests write permission without changing anything: one transaction creates and deletes a child of
+/// each parent, then fails on purpose. Returns the reason if ZooKeeper rejected a create or delete.
 async fn dry_run(
     root: &Client,
     access: Access,

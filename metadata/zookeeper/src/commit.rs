@@ -58,7 +58,7 @@ pub(crate) enum WriteError {
     /// operator must resolve.
     #[error("{0}")]
     Unknown(String),
-    /// A znode is missing or malformed.
+    /// A znode is missing or malformed, so another ZooKeeper client must have modified it.
     #[error("{0}")]
     Edited(String),
 }
@@ -85,14 +85,15 @@ enum Attempt {
     },
     /// The response was lost, so the transaction may have been applied.
     Lost,
-    /// `/controller_epoch` has changed since this term began.
+    /// The transaction was fenced, because `/controller_epoch` has changed since this controller
+    /// was elected.
     Deposed,
     /// The version check on `/janus/offset` failed: an earlier attempt or another client wrote that
     /// znode.
     OffsetChanged,
     /// `/janus/offset` does not exist. The transaction was not applied.
     OffsetMissing,
-    /// A znode unexpectedly exists, is missing or has children.
+    /// The transaction failed because a znode unexpectedly exists, is missing or has children.
     TreeMismatch,
 }
 
@@ -143,8 +144,8 @@ async fn write_at(
                     "{OFFSET} was written by another client: it has version {version}"
                 )));
             }
-            // Recreate the offset znode only if no response was lost. Otherwise an earlier attempt
-            // may have been applied.
+            // Recreate `/janus/offset` and retry only if every earlier attempt got a response. An
+            // attempt whose response was lost may have been applied, and must not be applied twice.
             Attempt::OffsetMissing if repairs < REPAIRS_MAX && lost == 0 => {
                 tracing::warn!("{OFFSET} was deleted by another client; recreating it");
                 repairs += 1;
@@ -236,8 +237,9 @@ async fn create_offset(term: &Term, Cursor { offset, format, .. }: Cursor) -> Re
     Ok(())
 }
 
-/// Determines whether a transaction that failed the `/controller_epoch` check was applied by an
-/// earlier attempt. If so, `/janus/offset` holds its unique `token` until the next leader commits.
+/// Handles a transaction that failed the `/controller_epoch` check. An earlier attempt whose
+/// response was lost may have succeeded. In that case `/janus/offset` holds the transaction's
+/// unique `token`, until the next leader commits.
 async fn deposed(
     term: &Term,
     cursor: Cursor,
@@ -291,7 +293,8 @@ pub(crate) async fn read_fences(client: &Client) -> Result<(u64, OffsetJson, i32
     Ok((epoch, coordination::parse_offset(OFFSET, &offset)?, version))
 }
 
-/// Adapts the changes to the actual tree, after another client created or deleted znodes.
+/// Rewrites a failed transaction's `changes` to match the znodes that actually exist, after another
+/// ZooKeeper client created or deleted some.
 async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, WriteError> {
     let parents: Vec<String> = missing_parents(&changes).into_iter().map(str::to_owned).collect();
     let mut paths = parents.clone();
@@ -309,7 +312,8 @@ async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, Wr
     }
     for change in changes {
         repaired.extend(match change {
-            // Skip an empty parent znode that already exists: Kafka creates the same ones.
+            // Do not create an empty parent znode that already exists, for example because Kafka
+            // created it.
             Change::Create { path, data } if is_present(&path) && data.is_empty() => Vec::new(),
             Change::Create { path, data } if is_present(&path) => {
                 tracing::warn!("{path} was created by another client; overwriting it");
@@ -358,7 +362,8 @@ async fn delete_foreign_descendants(
             }
         }
     }
-    // Delete children before parents, and all foreign znodes before the planned changes.
+    // Delete children before parents, and delete the znodes that other clients created before
+    // applying this transaction's own changes.
     foreign.sort_by_key(|path| std::cmp::Reverse(path.matches('/').count()));
     changes.splice(0..0, foreign.into_iter().map(|path| Change::Delete { path }));
     Ok(())

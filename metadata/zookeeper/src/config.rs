@@ -25,8 +25,8 @@ pub struct ZooKeeperConfig {
     pub directory_id: Uuid,
     /// `janus.zookeeper.ignored.metadata`: kinds of unsupported Kafka metadata that are tolerated.
     pub ignored_metadata: Vec<String>,
-    /// Kinds of Kafka metadata to take over from znodes that only Kafka has used so far. Taking
-    /// them over raises `janus.version` to 3.
+    /// Kinds of metadata, such as ACLs, that Janus imports when it first starts on Apache Kafka's
+    /// znodes. Importing them raises `janus.version` to 3.
     pub adopted_metadata: Vec<&'static str>,
     /// Whether SCRAM credentials may be written.
     pub allow_credentials: bool,
@@ -38,7 +38,7 @@ pub struct ZooKeeperConfig {
     pub fast_failover: bool,
     /// Overrides the advertised addresses of other controllers, to route through a proxy.
     pub address_map: BTreeMap<ControllerId, String>,
-    /// Overrides server addresses in `connect`, to route connections through a proxy.
+    /// Maps a server address in `connect` to the address to use instead, such as that of a proxy.
     pub server_address_map: BTreeMap<String, String>,
     pub security: Security,
 }
@@ -67,8 +67,8 @@ pub enum OpenError {
          {expected}; give each cluster its own chroot in zookeeper.connect"
     )]
     Foreign { connect: String, found: String, expected: String },
-    /// This process has seen the cluster's metadata in this ensemble, and it is now gone.
-    /// Bootstrapping again would lose all topics.
+    /// The cluster's metadata has disappeared from the ensemble while this process was running. The
+    /// controller does not bootstrap a new cluster, because that would lose all topics.
     #[error(
         "ZooKeeper {connect} has lost the metadata of this cluster: keep controllers and brokers running, and \
          reattach its data directories or run `janus mode recover`"

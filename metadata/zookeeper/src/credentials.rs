@@ -43,8 +43,9 @@ async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
     }
     let users = access::remove_credentials(&load::read_access(client).await?);
     for (path, data) in &users {
-        // The version check on `/janus/offset` orders this write with the commits of a switch back
-        // to ZooKeeper. The metadata digest in that znode is cleared because it no longer matches.
+        // Update `/janus/offset` conditionally in the same transaction, so that this write cannot
+        // race with a switch back to ZooKeeper. Clear the metadata checksum in that znode, because
+        // removing credentials invalidates it.
         let mut writer = client.new_multi_writer();
         writer.add_set_data(
             OFFSET,

@@ -51,7 +51,8 @@ use crate::znodes::{
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// Backoff before rechecking an error that an operator must fix.
 const REPAIR_PAUSE: Duration = Duration::from_secs(2);
-/// Maximum number of attempts to block elections in an ensemble that the cluster has left for raft.
+/// Maximum number of attempts to write the persistent `/controller` znode that blocks ZooKeeper
+/// elections after the cluster has switched to raft.
 const MARK_ATTEMPTS_MAX: usize = 5;
 /// How long a controller stays out of elections after it resigns.
 const RESIGN_BACKOFF: Duration = Duration::from_secs(1);
@@ -60,7 +61,7 @@ const RESIGN_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) enum Request {
     /// Give up leadership, and let the other controllers contend first.
     Resign(oneshot::Sender<()>),
-    /// Ask a controller to take over. `None` cancels the transfer.
+    /// Ask controller `to` to take over leadership. `to: None` cancels a pending transfer.
     Transfer { to: Option<ControllerId>, done: oneshot::Sender<()> },
     /// Read the election znodes again, because `/controller_epoch` may have changed.
     Recheck,
@@ -95,7 +96,8 @@ impl Election {
             let session = match registration::begin(&self.ensemble, &config, term, &mut tree).await
             {
                 Ok(session) => session,
-                // Do not retry: this controller would take over as soon as Kafka's brokers restart.
+                // Apache Kafka is using this ensemble. Stop instead of retrying, or this controller
+                // would seize the metadata as soon as Kafka's brokers were down for a restart.
                 Err(SessionError::Rejected(error @ OpenError::KafkaRunning { .. })) => {
                     tracing::error!("{error}");
                     return report_open(Err(error));
@@ -106,9 +108,9 @@ impl Election {
                          connection; the address will be resolved again",
                         config.connect
                     );
-                    // Report the ensemble as another cluster's only if this process has had a
-                    // session before. At startup, the other session with our controller id may
-                    // belong to the machine that we replace.
+                    // Report a conflict ("another cluster's ensemble") only if this process has had
+                    // a session before. At startup, a session that already uses this controller id
+                    // may just belong to the machine that this one replaces.
                     state.set_conflict(tree.map(|_| ConflictKind::Foreign.because(&reason)));
                     report_open(Ok(()));
                     sleep(REPAIR_PAUSE).await;
@@ -156,8 +158,8 @@ impl Election {
                         session.client.session_id()
                     );
                     record(Event::ZookeeperSessionEnded);
-                    // Back off if the session ended immediately, because the next one would
-                    // probably end as fast.
+                    // Back off before reconnecting if the ZooKeeper session ended immediately, to
+                    // avoid a tight loop of failing sessions.
                     if began.elapsed() < RECONNECT_PAUSE {
                         sleep(RECONNECT_PAUSE).await;
                     }
@@ -237,7 +239,8 @@ impl Election {
                 && lock.value.controller == self.config.controller_id
     }
 
-    /// Whether this session owns `/controller`, and the epoch was not edited since the election.
+    /// Whether this session owns `/controller`, and no other client has modified
+    /// `/controller_epoch` since the election.
     fn is_leader(&self, client: &Client, view: &View) -> bool {
         let term = self.state.term();
         view.lock.as_ref().is_some_and(|lock| self.holds(client, lock))
@@ -248,8 +251,8 @@ impl Election {
             })
     }
 
-    /// Publishes the live brokers before the leadership, because a newly elected controller acts on
-    /// that set.
+    /// Announces this controller as the leader. Publishes the set of live brokers first, because a
+    /// newly elected controller acts on that set.
     async fn lead(
         &mut self,
         session: &Session,
@@ -314,7 +317,8 @@ impl Election {
                 .then_some("an earlier session of this controller owns /controller");
         }
         if view.term < self.state.epoch().term {
-            // This controller has seen a higher epoch, so it could never follow the current leader.
+            // `/controller_epoch` is lower than an epoch that this controller has seen, so it would
+            // reject the current leader as stale. Start an election to raise the epoch.
             return Some("the controller epoch went backwards");
         }
         (lock.value.successor == Some(me))
@@ -345,9 +349,9 @@ impl Election {
         self.lock(client, view, None).await
     }
 
-    /// Writes `/controller` for this controller. If `left` is set, to the generation of the raft
-    /// quorum that the cluster has switched to, writes a persistent znode that blocks elections
-    /// instead.
+    /// Increments `/controller_epoch` and writes `/controller` for this controller. After a switch
+    /// to raft, `left` is the raft quorum's generation (its sequence number as a metadata store).
+    /// The znode is then persistent, which blocks further elections.
     async fn lock(&self, client: &Client, view: &View, left: Option<u32>) -> Result<(), Error> {
         let term = view.term.max(self.state.epoch().term) + 1;
         let lock = coordination::lock(&Lock {
@@ -432,13 +436,13 @@ impl Election {
         ended_or(written.map(drop))
     }
 
-    /// If the cluster has switched away from this ensemble, returns the generation of the new
-    /// store.
+    /// If the cluster has switched from this ensemble to raft, returns the generation (the store
+    /// sequence number) of the raft quorum.
     async fn left(&self, client: &Client) -> Result<Option<u32>, Error> {
         drop(self.read_mode(client).await?);
         let mode = self.state.mode().borrow().clone();
-        // During a switch back to ZooKeeper, let only the leader block ZooKeeper elections (which
-        // the caller does if this returns a generation). Otherwise a standby's shutdown would
+        // The caller blocks ZooKeeper elections if this function returns `Some`. During a switch
+        // back to ZooKeeper, only the leader may do that: otherwise a standby's shutdown would
         // depose the leader while it copies the metadata. If the switch is cancelled, the leader
         // blocks elections when it closes its own store.
         let may_mark = |mode: &ModeRecord| mode.next.is_none() || self.state.term().is_some();
@@ -446,10 +450,11 @@ impl Election {
         Ok(left.map(|mode| mode.generation))
     }
 
-    /// Blocks further elections in this ensemble.
+    /// Blocks further controller elections in this ensemble after a switch to raft, by writing a
+    /// persistent `/controller` znode.
     async fn mark_abandoned(&self, client: &Client, generation: u32) -> Result<(), Error> {
-        // Retry, because all controllers close this store at the same time and race to write
-        // `/controller`.
+        // Retry after a conflict: when the cluster switches to raft, all controllers close their
+        // ZooKeeper stores at the same time and race to write `/controller`.
         for _ in 0..MARK_ATTEMPTS_MAX {
             let (Some(view), _) = read_view(client).await? else { return Ok(()) };
             if view.lock.as_ref().is_some_and(|lock| lock.value.left >= Some(generation)) {
@@ -460,7 +465,8 @@ impl Election {
         Ok(())
     }
 
-    /// Writes the successor to `/controller` if this controller is the leader.
+    /// Requests a leadership transfer by naming `successor` in `/controller`. Does nothing unless
+    /// this controller is the leader.
     async fn set_successor(
         &self,
         client: &Client,
@@ -578,8 +584,9 @@ async fn read_view(client: &Client) -> Result<(Option<View>, BoxFuture<'static, 
     Ok((view.ok(), changed))
 }
 
-/// Propagates only errors that end the session. The next read of `/controller` reveals the effect
-/// of any other error.
+/// Filters the result of a write to the election znodes, keeping only errors that end the session.
+/// Other errors can be ignored, because the next read of `/controller` shows whether the write took
+/// effect.
 fn ended_or(written: Result<(), Error>) -> Result<(), Error> {
     match written {
         Err(error @ (Error::SessionExpired | Error::ClientClosed | Error::AuthFailed)) => {

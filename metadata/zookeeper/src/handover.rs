@@ -19,7 +19,8 @@ pub struct Handover {
     /// The path of an ephemeral znode of a running Janus server, if there is one.
     pub janus_session: Option<String>,
     pub used_by_janus: bool,
-    /// Whether the cluster has switched away from this ensemble, whose metadata is then outdated.
+    /// Whether the cluster has switched from this ensemble to raft, so that the metadata in the
+    /// znodes is outdated.
     pub was_left: bool,
     /// The path of an ACL znode below `/janus/acls`, if there is one. Kafka does not read those.
     pub encoded_acl: Option<String>,

@@ -10,8 +10,8 @@ use crate::znodes::json::{self, ReadError};
 use crate::znodes::{BROKER_IDS, CANDIDATES, CLUSTER_ID, JANUS, candidate_path, coordination};
 use crate::{capabilities, load, unsupported};
 
-/// Checks that a cluster could keep its metadata in this ensemble. The caller uses [`contents`] to
-/// determine which cluster's metadata it currently holds.
+/// Checks that the ensemble has the features, permissions and size limits that Janus needs. Use
+/// [`contents`] to find out whether it already holds a cluster's metadata.
 pub async fn check(config: &ZooKeeperConfig) -> Result<(), OpenError> {
     let checked = async {
         let (root, ensemble) = connect(config).await?;
@@ -61,7 +61,8 @@ pub(crate) async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensembl
     Ok((root, ensemble))
 }
 
-/// Checks the format version and the cluster id.
+/// Checks that this release can read the znodes' format version, and that their cluster id matches
+/// the configured one.
 pub(crate) async fn check_tree(
     client: &Client,
     config: &ZooKeeperConfig,
@@ -92,7 +93,8 @@ pub(crate) async fn check_usable(
     capabilities::check_operations(root, ensemble, config).await
 }
 
-/// Turns the error codes that no retry can fix into a rejection with advice.
+/// Converts ZooKeeper errors that a retry cannot fix, such as a failed login, into
+/// `SessionError::Rejected` with advice for the operator.
 pub(crate) fn explain(error: SessionError, config: &ZooKeeperConfig) -> SessionError {
     let reason = match error {
         SessionError::Lost(Error::NoAuth) => {

@@ -94,7 +94,8 @@ impl ElectionState {
         self.lock().seen.epoch
     }
 
-    /// The term in which this controller leads, even if its lease has expired.
+    /// This controller's current term as leader, or `None` if it is not the leader. Stays set while
+    /// the session lease is expired.
     pub(crate) fn term(&self) -> Option<Term> {
         self.lock().term.clone()
     }
@@ -171,7 +172,7 @@ impl ElectionState {
         self.lock().candidates = candidates;
     }
 
-    /// Returns when `me` no longer leads in `epoch`.
+    /// Waits until controller `me` is no longer the leader in `epoch`.
     pub(crate) async fn deposed(&self, me: ControllerId, epoch: ControllerEpoch) {
         let ours = Leadership { epoch, leader: Some(me) };
         let mut leadership = self.leadership();

@@ -35,9 +35,9 @@ struct Timing {
 }
 
 impl Timing {
-    /// Derives the timing from the session timeout. A ZooKeeper server reports its sessions to the
-    /// ensemble's leader every half tick, and a session lasts at least two ticks. So the leader may
-    /// learn of a session's activity a quarter of the timeout late.
+    /// Derives the lease timing from the session timeout. The lease lasts only 3/4 of the timeout,
+    /// because the ZooKeeper leader may learn of a session's activity a quarter of the timeout
+    /// late: servers report every half tick, and a session lasts at least two ticks.
     fn of(session_timeout: Duration) -> Self {
         Self { interval: session_timeout / 8, lease: session_timeout * 3 / 4 }
     }
@@ -89,7 +89,7 @@ async fn next_response(
 async fn sync_with_retries(client: &Client, pause: Duration) -> Result<Instant, Error> {
     loop {
         let sent = Instant::now();
-        // Unlike a ping, `sync` is served by the ensemble's leader.
+        // Renew the lease with `sync`, because it reaches the ZooKeeper leader and a ping does not.
         match client.sync("/").await {
             Ok(()) => return Ok(sent),
             Err(error) if is_lost(&error) => sleep(pause).await,

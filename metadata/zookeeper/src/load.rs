@@ -19,7 +19,8 @@ const STATES_AT_ONCE: usize = 512;
 /// Maximum number of concurrent requests.
 const READS_IN_FLIGHT: usize = 8;
 const LISTS_IN_FLIGHT: usize = 256;
-/// Maximum number of attempts to read a tree that another controller is writing to.
+/// Maximum number of attempts to get a consistent read of the znodes while another controller is
+/// writing to them.
 const TRIES_MAX: usize = 5;
 
 /// The metadata read from the znodes, as of one controller commit.

@@ -11,8 +11,8 @@ use crate::session::{children, retried};
 use crate::znodes::{BASE, CONTROLLER, CONTROLLER_EPOCH, PRODUCER_IDS};
 
 const REQUESTS_IN_FLIGHT: usize = 256;
-/// Top-level znodes of Kafka and Janus besides [`BASE`]. Without a chroot, any other top-level
-/// znode may belong to another application.
+/// The top-level znodes of Kafka and Janus that are not in [`BASE`]. They are listed explicitly
+/// because, without a chroot, other top-level znodes may belong to another application.
 const OTHER_ROOTS: [&str; 6] = [
     CONTROLLER,
     CONTROLLER_EPOCH,
@@ -22,8 +22,9 @@ const OTHER_ROOTS: [&str; 6] = [
     "/kafka-acl-extended",
 ];
 
-/// Restricts the ACLs of existing znodes. Every controller does this at startup, so the last one in
-/// a rolling restart covers the znodes that the others created meanwhile.
+/// Restricts the ACLs of existing znodes. Every controller does this at startup. In a rolling
+/// restart, the last controller to restart thus also protects znodes that were created during the
+/// restart.
 pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result<(), Error> {
     let has_chroot = !ensemble.chroot.is_empty();
     let mut paths = Vec::from_iter(has_chroot.then(|| "/".to_owned()));
@@ -46,9 +47,9 @@ pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result
     Ok(())
 }
 
-/// Restricts the znodes with which a new ensemble starts, so that anonymous clients can write
-/// nowhere. ZooKeeper's `enforce.auth.enabled` is no alternative: on a reconnect, the client library
-/// restores its watches before it has logged in, and would lose its session.
+/// Restricts the ACLs of ZooKeeper's built-in znodes, such as `/`, so that anonymous clients cannot
+/// write anywhere. Setting `enforce.auth.enabled` would not work instead: on a reconnect, the
+/// client library restores its watches before it has logged in, and would lose its session.
 pub(crate) async fn protect_root(root: &Client) -> Result<(), Error> {
     for path in ["/", "/zookeeper", "/zookeeper/quota"] {
         protect(root.clone(), path.into()).await?;

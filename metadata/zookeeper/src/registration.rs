@@ -27,8 +27,8 @@ pub(crate) struct Session {
     /// A second ZooKeeper session, for the metadata znodes. On a shared connection, lease renewals
     /// would queue behind megabytes of data until the lease expired.
     pub(crate) bulk: Client,
-    /// The zxid at which this controller registered. Earlier znodes with its id belong to an
-    /// earlier session.
+    /// The zxid at which this controller registered. A znode that names this controller and has a
+    /// lower zxid was created by an earlier session.
     pub(crate) registered: i64,
 }
 
@@ -37,9 +37,9 @@ pub(crate) struct Session {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TreeId(i64, i64);
 
-/// Starts a ZooKeeper session. If its client is dropped, it stays open until it expires, as after a
-/// process crash. `term` is the highest term seen so far. `known` identifies the tree of the
-/// previous session, and is updated to that of the new one.
+/// Starts a controller's ZooKeeper session. Dropping the client leaves the session open until it
+/// expires, as after a process crash. `term` is the highest controller epoch seen so far. `known`
+/// identifies the znode tree that the previous session saw, and is updated for the new session.
 pub(crate) async fn begin(
     ensemble: &Ensemble,
     config: &ZooKeeperConfig,
@@ -100,9 +100,9 @@ async fn register(
     Ok(Session { client, bulk, registered })
 }
 
-/// Periodically resolves `zookeeper.connect` again, and returns if it leads to an ensemble that is
-/// more likely to be this cluster's than the one `client` is connected to. A connection opened with
-/// a stale DNS record would otherwise stay on the wrong ensemble.
+/// Periodically resolves `zookeeper.connect` again, because a stale DNS record may have connected
+/// `client` to the wrong ensemble. Returns when the address leads to an ensemble that is more
+/// likely to be this cluster's.
 pub(crate) async fn until_misdirected(
     client: &Client,
     ensemble: &Ensemble,
@@ -130,8 +130,8 @@ pub(crate) async fn until_misdirected(
 /// compared in order, so the strongest evidence comes first.
 #[derive(PartialEq, PartialOrd)]
 struct Affinity {
-    /// Whether the znodes include a registration with this controller's directory id. A controller
-    /// registers only in an ensemble that it has accepted as its cluster's.
+    /// Whether a controller with this directory id is registered in the ensemble. If so, this
+    /// controller has previously verified that the ensemble belongs to its cluster.
     lists_controller: bool,
     has_brokers: bool,
 }

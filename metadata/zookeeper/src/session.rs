@@ -14,7 +14,8 @@ pub(crate) enum SessionError {
     /// The ensemble cannot be used, and retrying alone does not help.
     #[error(transparent)]
     Rejected(#[from] OpenError),
-    /// The address led to another ensemble. Close the connection and resolve the address again.
+    /// The address may have resolved to another cluster's ensemble. The caller must close the
+    /// connection and resolve the address again.
     #[error("{0}")]
     WrongEnsemble(String),
 }
@@ -76,7 +77,8 @@ async fn try_claim(client: &Client, access: Access, path: &str, data: &[u8]) -> 
         }
         writer.add_create(path, data, &access.ephemeral(path))?;
         match writer.commit().await.map_err(Error::from) {
-            // The znode was just created or modified, so read it again.
+            // Loop and read the znode again, because this or another session has just created or
+            // modified it.
             Ok(_) | Err(Error::NodeExists | Error::BadVersion) => {}
             Err(Error::NoNode) if found.is_some() => {}
             Err(error) => return Err(error),

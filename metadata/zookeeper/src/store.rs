@@ -31,19 +31,21 @@ use crate::znodes::plan::{self, CHANGES_BYTES_MAX, Change, Limits, Step, TooLarg
 
 /// A transaction whose outcome is still unknown after this time is abandoned.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for an in-flight request after leadership is lost. A rejection from the
-/// ensemble is more useful to the caller than an unknown outcome.
+/// How long to wait for an in-flight ZooKeeper request after leadership is lost, so that the caller
+/// gets a definite result instead of an unknown outcome.
 const DEPOSED_GRACE: Duration = Duration::from_millis(250);
 /// A leadership transfer is cancelled if the successor has not taken over within this time.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The timeout for closing the store. After it, the ephemeral znodes remain until the session
-/// expires.
+/// How long to wait for the store to close. If closing times out, the controller's ephemeral znodes
+/// remain until the session expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Transactions are not split below this size, which is too small to cause a disconnect.
+/// The lower bound of the transaction size limit, which is halved after repeated disconnects. A
+/// transaction this small cannot be the cause of a disconnect.
 const TRANSACTION_BYTES_MIN: usize = 16 << 10;
 /// Capacity of the request queue of the election task.
 const REQUEST_QUEUE_CAPACITY: usize = 16;
-/// Maximum number of external modifications that are logged individually per load.
+/// When loading the metadata reveals znode changes by other ZooKeeper clients, at most this many
+/// are logged individually.
 const FINDINGS_MAX: usize = 20;
 
 /// Cluster metadata in the znodes of a ZooKeeper ensemble.
@@ -59,8 +61,8 @@ pub struct ZooKeeperStore {
     /// The cached contents of the znodes. The lock serializes loads and commits.
     cache: Mutex<Cache>,
     committed: AtomicU64,
-    /// The current size limit of a transaction. Halved whenever the ensemble keeps closing the
-    /// connection on a transaction.
+    /// The current size limit of a transaction. It is halved when ZooKeeper repeatedly closes the
+    /// connection on a transaction, which suggests that the request is too large.
     transaction_bytes_max: AtomicUsize,
     /// The election task, which is aborted when the store is dropped.
     tasks: SyncMutex<JoinSet<()>>,
@@ -71,16 +73,17 @@ pub struct ZooKeeperStore {
 struct Cache {
     /// The metadata in the znodes as of this controller's last load or commit.
     tree: Option<Tree>,
-    /// A write that was sent after `tree` was cached, and whose outcome is unknown.
+    /// A write whose outcome is unknown, so that the cached `tree` may be outdated.
     unsettled: Option<Unsettled>,
-    /// How many times the session lease had expired when the metadata was last loaded, kept to
-    /// detect a later expiry.
+    /// The number of session lease expiries at the time of the last metadata load. A higher count
+    /// later shows that the lease has expired since.
     lapses: u64,
 }
 
 struct Unsettled {
     epoch: ControllerEpoch,
-    /// The unique id of the commit, and the image that results if it is applied.
+    /// The commit's unique token, and the metadata image that results if ZooKeeper applied the
+    /// commit.
     commit: Option<(Uuid, ClusterImage)>,
 }
 
@@ -91,8 +94,8 @@ struct Tree {
 }
 
 impl Tree {
-    /// Whether the image matches the digest stored with the last commit, if any. A mismatch means
-    /// that another client edited the znodes.
+    /// Whether the metadata image matches the checksum stored with the last commit, if there is
+    /// one. A mismatch means that another ZooKeeper client edited the znodes.
     fn is_intact(&self) -> bool {
         self.cursor.digest.is_none_or(|committed| committed == digest(&self.image))
     }
@@ -174,7 +177,9 @@ impl ZooKeeperStore {
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(election.run(opened_sender));
-        // Reserve space for ACLs, which ZooKeeper expands to every identity of the session.
+        // With `zookeeper.set.acl`, use a quarter of the size limit. This leaves space for each
+        // znode's ACL, which ZooKeeper expands to one entry per authenticated identity of the
+        // session.
         let transaction_bytes_max = CHANGES_BYTES_MAX / if config.security.set_acl { 4 } else { 1 };
         let store = Self {
             config,
@@ -298,8 +303,9 @@ impl ZooKeeperStore {
     }
 
     /// Tries to reuse the cached metadata after the session lease expired, and returns whether it
-    /// could. No other controller can have written within the same term, and rereading all znodes
-    /// may take longer than the next lease lasts.
+    /// could. This is safe if the controller epoch is unchanged, because no other controller can
+    /// have written. It avoids rereading all znodes, which may take so long that the lease expires
+    /// again.
     async fn recall(&self, term: &Term, cache: &mut Cache) -> Result<bool, CommitError> {
         let Some(tree) = cache.tree.as_ref().filter(|tree| tree.epoch == term.epoch) else {
             return Ok(false);
@@ -419,8 +425,9 @@ impl ZooKeeperStore {
         self.write(term, records, &[], cache).await
     }
 
-    /// Writes `records` to ZooKeeper. `inherited` holds ACLs, credentials and quotas that Kafka
-    /// already wrote there. They are only added to the cached image, with the last transaction.
+    /// Writes `records` to ZooKeeper. `inherited` holds ACLs, credentials and quotas that Apache
+    /// Kafka already stored there. Those are not written again, only added to the cached image with
+    /// the last transaction.
     async fn write(
         &self,
         term: &Term,
@@ -430,8 +437,9 @@ impl ZooKeeperStore {
     ) -> Result<Offset, CommitError> {
         let tree = cache.tree.as_ref().expect("the caller has loaded it");
         let mut cursor = tree.cursor;
-        // The size limit may have been lowered after disconnects. That is only a guess, so try
-        // larger limits before rejecting a record.
+        // Split the records into transactions. The size limit may have been lowered after
+        // disconnects, which is only a guess at the server's limit, so try larger limits before
+        // rejecting a record as too large.
         let within = |bytes_max| {
             plan::plan(&tree.image, records, term.epoch.term, Limits { bytes_max, ..self.limits() })
         };
@@ -449,8 +457,8 @@ impl ZooKeeperStore {
             let write = timed(commit::write(term, cursor, token, changes));
             cursor = match self.while_leading(term, write).await {
                 Ok(cursor) => cursor,
-                // Earlier transactions were applied, so the error must not claim that nothing
-                // changed.
+                // Part of the batch is already written, so return `Unavailable` (outcome unknown).
+                // Other errors would tell the caller that nothing changed.
                 Err(error) if done > 0 => {
                     let reason = format!("after {done} of {count} transactions: {error}");
                     return Err(CommitError::Unavailable(reason));
@@ -465,7 +473,8 @@ impl ZooKeeperStore {
             cache.tree = Some(Tree { epoch, cursor, image });
             cache.unsettled = None;
         }
-        // Clear any report of externally edited znodes: a mode switch may have overwritten them.
+        // Clear any reported conflict about znodes that another client edited, because this write
+        // may have replaced those znodes, as a mode switch does.
         self.state.set_conflict(None);
         self.committed.store(cursor.offset, Ordering::Relaxed);
         Ok(cursor.offset)
@@ -558,8 +567,9 @@ impl MetadataStore for ZooKeeperStore {
         Ok((offset, image))
     }
 
-    /// A batch whose JSON exceeds one ZooKeeper transaction is applied as an ordered series of
-    /// transactions, each of which leaves a valid state. A failure partway is `Unavailable`.
+    /// Commits a batch of records. If its JSON exceeds one ZooKeeper transaction, it is applied as
+    /// an ordered series of transactions, each of which leaves a valid state. A failure partway
+    /// returns `Unavailable`.
     async fn commit(
         &self,
         epoch: ControllerEpoch,

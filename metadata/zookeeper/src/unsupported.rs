@@ -47,8 +47,9 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
         return Err(OpenError::KafkaRunning { connect: config.connect.clone(), path }.into());
     }
     let (mut names, mut findings) = (Vec::new(), Vec::new());
-    // Read the controller registrations before `janus.version`. A controller raises that level
-    // before it registers, so the level read is never older than the registrations.
+    // Import Kafka's metadata only if no Janus controller has registered yet. Check that before
+    // `find` reads `janus.version`: a controller raises that level before it registers, so this
+    // order cannot see a registration without the raised level.
     let adopts = config.may_adopt() && children(client, CONTROLLERS).await?.is_empty();
     let mut advice = "";
     for (kind @ (name, description), path) in find(client).await? {
@@ -153,8 +154,9 @@ fn has_security_format(janus: Option<&[u8]>) -> bool {
     format >= Some(json::format_at(SECURITY))
 }
 
-/// Whether a marker znode describes any work. `zookeeper-security-migration` creates `/migration`
-/// without data (KAFKA-19480), and a reassignment may list no partition.
+/// Whether a znode with which Kafka tracks a migration or reassignment shows one in progress. Its
+/// existence is not enough: `zookeeper-security-migration` creates `/migration` without data
+/// (KAFKA-19480), and a reassignment may list no partition.
 fn is_in_progress(data: &[u8]) -> bool {
     match serde_json::from_slice::<serde_json::Value>(data) {
         Ok(marker) => !marker["partitions"].as_array().is_some_and(Vec::is_empty),

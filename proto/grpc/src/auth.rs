@@ -45,8 +45,8 @@ pub struct Peer {
     pub node_id: i32,
 }
 
-/// Whether a connection has made an authenticated call. A server keeps one per connection, and
-/// passes it to the [`Guard`] in the request extensions.
+/// Whether a connection has made an authenticated call. A server keeps one `Admission` per
+/// connection, and passes it to the [`Guard`] in the request extensions.
 #[derive(Clone, Debug, Default)]
 pub struct Admission(Arc<Mutex<Admitted>>);
 
@@ -59,7 +59,8 @@ enum Admitted {
 }
 
 impl Admission {
-    /// Whether the connection is authenticated. False again once its secret is rotated out.
+    /// Whether the connection is authenticated. Becomes false when a rotation removes the cluster
+    /// secret that the peer authenticated with.
     pub fn is_given(&self) -> bool {
         match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             Admitted::No => false,
@@ -91,7 +92,7 @@ impl Credentials {
         }
     }
 
-    /// Connects to controllers with TLS, if there is a connector.
+    /// Makes connections to controllers use TLS, or plaintext if `tls` is `None`.
     pub fn with_tls(self, tls: Option<tls::Connector>) -> Self {
         Self { tls, ..self }
     }
@@ -140,8 +141,9 @@ impl Guard {
         self
     }
 
-    /// Verifies a broker's token, and returns its id and which secret signed it. An unverified id
-    /// is accepted too, unless a secret is required.
+    /// Verifies a broker's token, and returns the broker id and a handle to the secret that signed
+    /// the token. If no secret is required, a token without a valid signature is accepted, with
+    /// `None` as the handle.
     pub fn verify_broker(&self, token: &str) -> Option<(i32, Option<Proof>)> {
         if let Some((peer, proof)) =
             self.secret.as_ref().and_then(|secret| self.check(secret, token))
@@ -176,7 +178,8 @@ impl Interceptor for Guard {
 }
 
 impl Guard {
-    /// Rejects a request without a valid token, and records the [`Peer`] of any other.
+    /// Authenticates a request. Rejects an invalid token, and adds the [`Peer`] of a valid token to
+    /// the request's extensions.
     fn admit(&self, request: &mut Request<()>) -> Result<Admitted, Status> {
         let has_token = request.metadata().contains_key(TOKEN_HEADER);
         let Some(secret) = self.secret.as_ref().filter(|it| it.is_required || has_token) else {
@@ -209,7 +212,8 @@ impl Guard {
 
 fn mac(key: &[u8], cluster_id: &str, peer: Peer) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    // The parts have variable lengths, so they need a separator that none of them contains.
+    // End each HMAC input with a zero byte, which none of them contains, so that different inputs
+    // cannot concatenate to the same bytes.
     for part in ["janus", cluster_id, peer.role.as_str(), &peer.node_id.to_string()] {
         mac.update(part.as_bytes());
         mac.update(&[0]);

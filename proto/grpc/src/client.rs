@@ -33,8 +33,9 @@ pub enum ConnectError {
     Unreachable { endpoint: String, source: tonic::transport::Error },
 }
 
-/// Connects to `host:port`, or fails within `deadline`. When the connection breaks, calls in flight
-/// and streams fail, and the next call connects again: bound calls with `Request::set_timeout`.
+/// Connects to `host:port`, or fails within `deadline`. If the connection breaks later, calls in
+/// flight and streams fail, and the next call reconnects. Callers should limit each call with
+/// `Request::set_timeout`.
 pub async fn connect(
     endpoint: &str,
     deadline: Duration,

@@ -28,7 +28,8 @@ pub struct Tls {
 }
 
 impl DescribeQuorumReply {
-    /// Describes a conflict between the metadata store and any server, with the remedy.
+    /// Returns an error message with advice if any server has rejected the metadata store, for
+    /// example because the server's data belongs to another cluster.
     pub fn store_problem(&self) -> Option<String> {
         if let Some(conflict) = &self.store_conflict {
             return Some(conflict.message.clone());

@@ -16,7 +16,8 @@ const SECRET_BYTES_MAX: u64 = 4096;
 
 type Key = Arc<[u8]>;
 
-/// The shared secret of a cluster (`janus.cluster.secret.file`). Clones see every reload.
+/// The shared secret of a cluster (`janus.cluster.secret.file`). Clones share the keys, so a reload
+/// affects all of them.
 #[derive(Clone)]
 pub struct Secret {
     /// The accepted keys. The first is the primary one, which signs tokens.
@@ -62,7 +63,8 @@ impl Secret {
         Self { keys: Arc::new(RwLock::new(keys)), is_required: true }
     }
 
-    /// Also admits peers without a token, while a running cluster gets its first secret.
+    /// Makes the secret optional, so that peers without a token are accepted too. This is used
+    /// while a secret is first rolled out to a running cluster.
     pub fn optional(self) -> Self {
         Self { is_required: false, ..self }
     }
@@ -72,7 +74,8 @@ impl Secret {
         let next = read_keys(path)?;
         let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
         let changed = *keys != next;
-        // Reuse the allocation of an unchanged key, because each `Proof` is a weak reference to it.
+        // Keep the existing `Arc` of an unchanged key. Authenticated connections hold a weak
+        // reference to their key (`Proof`), and would be closed if it were dropped.
         *keys = next
             .iter()
             .map(|new| keys.iter().find(|old| *old == new).unwrap_or(new).clone())
@@ -107,7 +110,8 @@ fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
             key => keys.push(key?),
         }
     }
-    // Read last, so that a concurrent rename of `FILE.next` cannot hide the new secret.
+    // Read the primary secret file after `FILE.next`. In the opposite order, renaming `FILE.next`
+    // to `FILE` between the two reads would make both miss the new secret.
     keys.insert(0, read_key(path)?);
     for copy in keys.iter().flat_map(|key| saved_copies(key)).collect::<Vec<_>>() {
         if !keys.contains(&copy) {
@@ -120,7 +124,8 @@ fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
 /// The variants of a text secret as an editor or a shell may save it, with other encodings and line
 /// endings. Empty for a binary secret.
 fn saved_copies(original: &[u8]) -> Vec<Key> {
-    // In UTF-16BE, trimming white space leaves half of the final newline. Ignore that byte.
+    // Trimming ASCII white space from a UTF-16BE file removes only one byte of its final two-byte
+    // newline. Ignore the leftover byte when decoding.
     let is_cut = original.starts_with(&[0xfe, 0xff]) && original.len() % 2 == 1;
     let text = text::decode(&original[..original.len() - usize::from(is_cut)]).unwrap_or_default();
     let text = text.trim_ascii();

@@ -139,7 +139,8 @@ api_keys! {
 }
 
 impl ApiKey {
-    /// Whether only Janus has this API. Such an API is not advertised, and checks its version itself.
+    /// Whether this API is specific to Janus. ApiVersions does not list such an API, and its
+    /// handler checks the request version.
     pub const fn is_extension(self) -> bool {
         matches!(self, Self::JanusStrays | Self::JanusEvents)
     }

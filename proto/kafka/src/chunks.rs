@@ -28,7 +28,8 @@ pub enum Piece {
 pub struct FileRegion {
     pub file: Arc<dyn AsFd + Send + Sync>,
     pub bytes: Range<u64>,
-    /// Set when the file is truncated, after which the range may hold other bytes.
+    /// Set when the file is truncated, after which this byte range may no longer hold the original
+    /// data.
     pub is_truncated: Arc<AtomicBool>,
 }
 

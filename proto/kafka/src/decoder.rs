@@ -15,7 +15,8 @@ pub const HEAP_PER_FRAME_BYTE: usize = 8;
 /// The heap bytes that decoding may allocate for any frame, whatever its size.
 pub const HEAP_ALLOWANCE: usize = 1 << 20;
 
-/// A string counts toward the element limit once for every this many bytes.
+/// For the limit of [`Decoder::with_element_limit`], a string counts as one array element per this
+/// many bytes.
 const STRING_BYTES_PER_ELEMENT: usize = 128;
 
 /// Why decoding a message failed, and at which position in the frame.
@@ -39,7 +40,7 @@ pub enum DecodeReason {
         /// The number of bytes left in the frame.
         remaining: usize,
     },
-    /// A length below zero that does not stand for null.
+    /// A negative length other than the one that encodes null.
     #[error("invalid length {0}")]
     InvalidLength(i64),
     /// Null in a version that does not allow it.
@@ -314,7 +315,7 @@ impl Decoder {
         Ok(Tag { number, outer_end })
     }
 
-    /// Passes over the rest of a tagged field that this version of the schema does not know.
+    /// Skips the remaining bytes of a tagged field that the schema does not define.
     pub fn skip_tag(&mut self) {
         self.position = self.end;
     }
@@ -340,7 +341,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// The length of an array or byte field, or none for null.
+    /// Reads the length of an array or byte field. Returns `None` if the field is null.
     fn collection_length(&mut self, flexible: bool) -> Result<Option<usize>> {
         let length = if flexible { self.compact_length()? } else { i64::from(self.i32()?) };
         self.length(length)

@@ -265,7 +265,8 @@ impl Encoder {
         self.i8(0);
     }
 
-    /// Starts a struct's tagged fields. Their count takes one byte, since no schema comes near 128.
+    /// Starts a struct's tagged fields. Reserves one byte for their varint count, which is enough
+    /// because every schema has far fewer than 128.
     pub fn begin_tags(&mut self) -> Tags {
         self.no_tags();
         Tags { count_at: self.head.len() - 1 }

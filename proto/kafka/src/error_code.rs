@@ -31,7 +31,8 @@ macro_rules! error_codes {
             }
         }
 
-        /// Codes of a newer protocol become `UnknownServerError`, as Kafka's clients do it.
+        /// Converts a numeric error code. An unknown code becomes `UnknownServerError`, as in
+        /// Kafka's clients.
         impl From<i16> for ErrorCode {
             fn from(code: i16) -> Self {
                 match code { $($code => Self::$variant,)* _ => Self::UnknownServerError }

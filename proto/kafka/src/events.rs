@@ -1,4 +1,5 @@
-//! JanusEvents, with which a tool reads the active controller's flight recorder through any broker.
+//! JanusEvents, a Janus-specific API. A tool sends it to any broker to read the recent events that
+//! the active controller keeps in memory (its flight recorder).
 
 use std::ops::RangeInclusive;
 
@@ -6,7 +7,8 @@ use bytes::Bytes;
 
 use crate::{ApiKey, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, Message, Request};
 
-/// Requests a page of controller events. The cursor is the previous page's `next`, or zeros.
+/// Requests a page of controller events. `process` and `after` form the paging cursor: zeros for
+/// the first page, then the `next` value of the previous page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventsRequest {
     pub process: i64,

@@ -47,7 +47,7 @@ impl RequestHeader {
     }
 }
 
-/// The version of the header of a response: 1 has tagged fields, 0 has not.
+/// Returns the response header version: 1 if the header has tagged fields, otherwise 0.
 pub fn response_header_version(api_key: ApiKey, api_version: i16) -> i16 {
     let flexible = api_version >= api_key.flexible_from();
     i16::from(flexible && api_key != ApiKey::ApiVersions)

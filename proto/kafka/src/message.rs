@@ -21,8 +21,8 @@ pub trait Message: Sized {
     /// skipped.
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError>;
 
-    /// Writes a body. A field that the version lacks is dropped if the schema says so; otherwise
-    /// anything but its default is an error.
+    /// Writes a body. If the version lacks a field, an ignorable field is omitted. For any other
+    /// field, a non-default value is an error.
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError>;
 }
 
@@ -32,7 +32,8 @@ pub trait Request: Message {
     type Response: Message;
 }
 
-/// A value that is stored or embedded in a byte field, not sent by itself.
+/// A versioned structure that is stored in a record or embedded in a byte field, instead of being
+/// sent as a request or response.
 pub trait Data: Sized {
     /// The name in Kafka's schemas, `OffsetCommitValue` for example.
     const NAME: &'static str;

@@ -89,7 +89,8 @@ pub const SERVED: &[Served] = &[
     served(ApiKey::DescribeTopicPartitions, 0, 0),
 ];
 
-/// The row of an API in [`SERVED`].
+/// Returns the supported versions of an API from [`SERVED`], or `None` if the broker does not
+/// support the API.
 pub fn find_served(key: ApiKey) -> Option<&'static Served> {
     let row = SERVED.binary_search_by_key(&key, |served| served.key).ok()?;
     Some(&SERVED[row])

@@ -19,15 +19,16 @@ pub struct BatchBuilder {
     pub last_offset: Option<i64>,
     pub partition_leader_epoch: i32,
     pub compression: Codec,
-    /// The batch's timestamp type. With `LogAppendTime`, the time is the largest timestamp pushed.
+    /// The batch's timestamp type. With `LogAppendTime`, the largest record timestamp becomes the
+    /// batch's append time.
     pub timestamp_type: TimestampType,
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub base_sequence: i32,
     pub is_transactional: bool,
     pub is_control: bool,
-    /// The delete horizon, which replaces the base timestamp (KIP-534). Set it before the first
-    /// push.
+    /// The delete horizon, which replaces the base timestamp (KIP-534). Set it before adding any
+    /// record.
     pub delete_horizon_ms: Option<i64>,
     /// Overrides the batch's max timestamp, so that a compacted batch keeps its original value.
     pub max_timestamp: Option<i64>,

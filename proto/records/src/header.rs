@@ -52,7 +52,7 @@ pub enum TimestampType {
 /// arithmetic in the methods cannot overflow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// Offset of the first record, also when compaction removed that record.
+    /// The offset of the batch's first record. It stays the same if compaction removes that record.
     pub base_offset: i64,
     /// The size of the batch, excluding the 12 bytes of the base offset and this field.
     pub batch_length: i32,
@@ -61,7 +61,7 @@ pub struct BatchHeader {
     /// CRC-32C of everything from the attributes on.
     pub crc: u32,
     pub attributes: i16,
-    /// Last offset minus base offset; survives compaction.
+    /// The last offset minus the base offset. It stays the same if compaction removes records.
     pub last_offset_delta: i32,
     /// The base of the records' timestamp deltas. It is the delete horizon if that attribute is
     /// set.
@@ -70,7 +70,7 @@ pub struct BatchHeader {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub base_sequence: i32,
-    /// Records in the batch; 0 where compaction emptied it.
+    /// The number of records in the batch; 0 if compaction has removed all of them.
     pub records_count: i32,
 }
 
@@ -83,9 +83,9 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// Reads the header of a produced batch and checks it against the whole batch. Unlike in
-    /// [`Self::parse`], impossible offsets and counts under a matching CRC are invalid rather than
-    /// corrupt: the producer must not retry.
+    /// Parses and validates the header of a batch from a producer. If the CRC matches but the
+    /// offsets or counts are impossible, the error is `Invalid` (not retriable), where
+    /// [`Self::parse`] would return `Corrupt` (retriable).
     pub fn parse_produced(bytes: &[u8]) -> Result<Self, BatchError> {
         let header = Self::read(bytes)?;
         header.validate_produced(bytes)?;
@@ -136,7 +136,8 @@ impl BatchHeader {
         if self.last_offset_delta < 0 {
             return corrupt(format!("last offset delta {}", self.last_offset_delta));
         }
-        // Subtract 1 from the count, because adding 1 to the largest offset delta would overflow.
+        // Check that the record count is at most `last_offset_delta + 1`. Subtract 1 from the count
+        // instead, because that addition could overflow.
         if self.records_count < 0 || self.records_count - 1 > self.last_offset_delta {
             return corrupt(format!(
                 "{} records within {} offsets",

@@ -33,7 +33,8 @@ impl LegacyHeader {
         matches!(magic, 0 | 1).then_some(Self { magic, size_bytes: LOG_OVERHEAD_BYTES + size, crc })
     }
 
-    /// Whether the CRC matches the whole message. It does not for a v2 batch with a corrupt magic.
+    /// Whether the header's CRC matches the whole `message`. This tells a real v0 or v1 message
+    /// from a v2 batch whose magic byte is corrupt.
     pub fn matches(&self, message: &[u8]) -> bool {
         let covered = message.get(Self::BYTES - 1..self.size_bytes);
         covered.is_some_and(|it| checksum(CrcAlgorithm::Crc32IsoHdlc, it) as u32 == self.crc)

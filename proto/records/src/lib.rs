@@ -46,7 +46,7 @@ pub enum BatchError {
     /// batch.
     #[error("a batch at byte {at} needs {needs} bytes, but only {has} are available")]
     Incomplete { at: usize, needs: usize, has: usize },
-    /// Written in message format v0 or v1. `UNSUPPORTED_FOR_MESSAGE_FORMAT`.
+    /// The data is in the legacy message format v0 or v1 (`UNSUPPORTED_FOR_MESSAGE_FORMAT`).
     #[error("message format v{0} is not supported; clients must send record batches (v2)")]
     UnsupportedFormat(i8),
     /// The batch is corrupt, and the sender should retry (`CORRUPT_MESSAGE`).
@@ -62,7 +62,7 @@ pub enum BatchError {
     /// A codec that no Kafka version defines. `UNSUPPORTED_COMPRESSION_TYPE`.
     #[error("unknown compression codec {0}")]
     UnsupportedCompression(u8),
-    /// The records of the batch inflate to more than the reader allows.
+    /// The batch's records decompress to more than `limit_bytes`.
     #[error("the batch decompresses to more than {limit_bytes} bytes")]
     TooLarge { limit_bytes: usize },
 }

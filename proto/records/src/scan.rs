@@ -74,8 +74,9 @@ fn scan(
     }
 }
 
-/// The fast path: parses the first record and returns it with the remaining bytes, if it is
-/// complete, valid and has only short varints. [`Reader`] handles other records and reports errors.
+/// The fast path for parsing a record: returns the first record in `bytes` and the bytes after it.
+/// Returns `None` if the record is incomplete, is invalid or has a long varint; [`Reader`] then
+/// parses it and reports any error.
 #[inline(always)]
 fn ordinary_record(
     mut bytes: &[u8],
@@ -221,7 +222,8 @@ mod tests {
 
     #[test]
     fn both_parsers_agree_on_every_change_of_one_byte() {
-        // A key, a value, and a header with a null value. The timestamp delta has two bytes.
+        // A valid encoded record with a two-byte timestamp delta, a key, a value, and one header
+        // whose value is null.
         let valid = [24, 0, 0x81, 1, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1, 0, 0];
         assert!(ordinary_record(&valid, 0, 7).is_some());
         for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |it| (at, it))) {

@@ -14,7 +14,8 @@ use crate::{BatchError, Codec, lz4};
 
 /// The output size of one gzip or zstd decompression step. It equals the largest zstd block.
 const CHUNK_BYTES: usize = 128 << 10;
-/// A buffer or zstd context that has grown larger is freed after the batch.
+/// The largest buffer or zstd context that a thread keeps for reuse. A larger one is freed after
+/// the batch.
 const RETAINED_BYTES_MAX: usize = 9 << 20;
 
 thread_local! {

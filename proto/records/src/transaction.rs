@@ -23,7 +23,7 @@ pub struct Marker {
 }
 
 impl Marker {
-    /// Whether the marker has a higher epoch than the transaction that it ends (KIP-890).
+    /// Whether the marker has a higher producer epoch than the transaction that it ends (KIP-890).
     pub fn bumps_epoch(&self) -> bool {
         self.transaction_version >= 2
     }
@@ -33,7 +33,7 @@ impl Marker {
         let mut builder = BatchBuilder::new(0);
         (builder.producer_id, builder.producer_epoch) = (self.producer_id, self.producer_epoch);
         (builder.is_transactional, builder.is_control) = (true, true);
-        // Key and value each start with version 0.
+        // The control record's key and value each start with a two-byte version, which is 0.
         let key = [0, 0, 0, u8::from(self.commit)];
         let mut value = [0; 6];
         value[2..].copy_from_slice(&self.coordinator_epoch.to_be_bytes());
@@ -53,7 +53,8 @@ impl ControlRecord {
 /// Recognizes the aborted batches in one partition of a Fetch response.
 #[derive(Debug, Default)]
 pub struct AbortFilter {
-    /// The aborted transactions not yet reached, in descending order of their first offset.
+    /// The (producer id, first offset) of each aborted transaction that starts after the batches
+    /// seen so far, in descending order of first offset.
     upcoming: Vec<(i64, i64)>,
     /// Producers whose current transaction is aborted.
     current: BTreeSet<i64>,

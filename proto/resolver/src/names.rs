@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// A lookup that takes longer is not awaited if the name has known addresses.
+/// How long to wait for a DNS lookup before falling back to the host's last known addresses.
 const SLOW_LOOKUP: Duration = Duration::from_millis(20);
 /// The maximum number of cached host names, which also bounds the number of lookup threads.
 const NAMES_MAX: usize = 1024;
@@ -30,7 +30,7 @@ struct Name {
     error: Option<io::Error>,
     /// When the lookup in flight started.
     in_flight: Option<Instant>,
-    /// The number of connection attempts, by port.
+    /// The number of connection attempts so far, by port. It selects which address is tried first.
     attempts: BTreeMap<u16, usize>,
 }
 
@@ -41,8 +41,9 @@ impl Names {
         Self { lookup: Arc::new(lookup), names: Mutex::default() }
     }
 
-    /// Resolves a host, and rotates its addresses on each connection attempt. The preferred IP
-    /// version stays in front, because the other one usually leads to the same servers.
+    /// Resolves a host, and rotates its addresses so that each connection attempt starts with a
+    /// different one. IPv4 and IPv6 addresses rotate separately, with the preferred version first,
+    /// because both usually lead to the same servers.
     pub(crate) async fn resolve_rotated(&self, host: &str, port: u16) -> io::Result<Addresses> {
         let mut addresses = self.resolve(host).await?;
         let mut attempt = 0;
@@ -53,7 +54,8 @@ impl Names {
                 false
             });
         }
-        // Sort before rotating, because the DNS server's own rotation could cancel ours out.
+        // Sort the addresses before rotating them, because round-robin DNS could otherwise cancel
+        // out this rotation and put the same address first every time.
         let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
         addresses.sort_by_key(|it| (it.is_ipv4() != prefers_ipv4, *it));
         addresses.dedup();
@@ -84,7 +86,8 @@ impl Names {
     pub(crate) fn prefetch(&self, host: &str) {
         let is_known = self.lock().get(host).is_some_and(|it| !it.borrow().addresses.is_empty());
         if !is_known {
-            // Ignore an error here. A later connection to this host reports it.
+            // Ignore a failure to start the lookup, because a later connection to this host reports
+            // it.
             self.start(host).ok();
         }
     }
@@ -188,7 +191,8 @@ mod tests {
         assert_eq!(names.resolve("slow").await.unwrap(), address(2));
         assert_eq!(names.resolve("slow").await.unwrap(), address(2), "while DNS hangs");
 
-        // The lookup finishes after its caller has returned; all later ones fail.
+        // Let a background lookup finish, then make all later lookups fail. The resolver must keep
+        // returning the last successful result.
         let (mut pending, _) = names.start("slow").unwrap();
         results.send(Ok(address(3))).unwrap();
         pending.changed().await.unwrap();

@@ -76,7 +76,7 @@ impl Login {
         self.mechanism
     }
 
-    /// The user name and password of PLAIN and SCRAM.
+    /// The user name and password, if the mechanism is PLAIN or SCRAM.
     pub fn password(&self) -> Option<(&str, &str)> {
         match &self.credentials {
             Credentials::Password { user, password } => Some((user, password)),
@@ -84,7 +84,7 @@ impl Login {
         }
     }
 
-    /// The current token of OAUTHBEARER. Calls `fetch` when a new one is due.
+    /// Returns the current OAUTHBEARER token. Calls `fetch` when the token needs refreshing.
     pub fn token(&self, now_ms: i64, fetch: Fetch) -> Result<Token, Error> {
         match &self.credentials {
             Credentials::Bearer { tokens, .. } => tokens.get(now_ms, fetch),

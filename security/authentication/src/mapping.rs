@@ -6,7 +6,8 @@ use crate::ConfigError;
 
 const BACKTRACK_STEPS_MAX: usize = 100_000;
 
-/// Rules in order. The first one that matches the whole name applies.
+/// An ordered list of principal mapping rules. The first rule that matches the whole distinguished
+/// name applies.
 #[derive(Clone, Debug)]
 pub struct MappingRules(Vec<Rule>);
 
@@ -45,7 +46,8 @@ impl MappingRules {
         }
     }
 
-    /// The user name, or `None` if the client must be rejected.
+    /// Maps a certificate's distinguished name to a user name. Returns `None` if the client must be
+    /// rejected.
     pub fn apply(&self, name: &str) -> Option<String> {
         for rule in &self.0 {
             let Rule::Replace { pattern, replacement, case } = rule else {

@@ -13,7 +13,8 @@ use crate::Error;
 /// The accepted iteration counts, as in Kafka. The bounds keep a server from weakening the client's
 /// proof or stalling the client.
 const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
-/// The size limit of the client's first message, which the server keeps until the exchange ends.
+/// The size limit of the client's first SCRAM message. It is limited because the server keeps the
+/// message in memory until the exchange ends.
 const FIRST_MESSAGE_BYTES_MAX: usize = 4096;
 
 pub fn salted_password(

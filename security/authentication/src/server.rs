@@ -17,7 +17,8 @@ pub const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 /// How a listener checks the credentials of one mechanism.
 #[derive(Clone)]
 pub enum Verifier {
-    /// Password digests by user, so that a comparison does not reveal a password's length.
+    /// SASL/PLAIN, with each user's password digest. Comparing digests instead of passwords keeps
+    /// the timing from revealing a password's length.
     Plain(Arc<BTreeMap<String, Digest>>),
     Scram(ScramMechanism),
     OAuthBearer(Arc<Validator>),

@@ -27,7 +27,7 @@ pub struct Token {
 pub(crate) struct Tokens {
     source: Source,
     subject_claim: String,
-    /// The last token, and when to replace it.
+    /// The cached token, and the time at which to refresh it, in Unix milliseconds.
     cached: Mutex<Option<(Token, i64)>>,
 }
 

@@ -29,8 +29,8 @@ pub struct Certificate {
     pub not_after: i64,
     pub(crate) is_v1: bool,
     pub(crate) is_ca: bool,
-    /// Whether the key usage extension allows signing certificates. Here and in the next fields, a
-    /// missing key usage or extended key usage extension allows every use.
+    /// Whether the key usage extension allows signing certificates. True if the extension is
+    /// missing; the other usage flags of this struct have the same default.
     pub(crate) signs_certificates: bool,
     pub(crate) signs_handshakes: bool,
     pub(crate) authenticates_clients: bool,

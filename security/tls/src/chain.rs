@@ -57,8 +57,8 @@ impl Trust {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        // Reject a certificate that cannot be parsed, or its client would become the anonymous
-        // principal.
+        // Reject a certificate that cannot be parsed, because its client would otherwise be treated
+        // as the anonymous principal.
         let parsed = Certificate::parse(leaf).ok_or(CertificateError::BadEncoding)?;
         let reject = |reason: String| {
             let rejection =
@@ -97,8 +97,8 @@ fn may_issue(der: &[u8]) -> bool {
     Certificate::parse(der).is_some_and(|it| (it.is_ca || it.is_v1) && it.signs_certificates)
 }
 
-/// Checks the extended key usage. webpki calls this for every certificate of a chain, but in a
-/// client's chain only the leaf's usage matters.
+/// Checks the extended key usage of a server's certificates. A client's chain always passes here,
+/// because webpki calls this for every certificate and only the usage of a client's leaf matters.
 impl ExtendedKeyUsageValidator for Side {
     fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), Error> {
         let present =

@@ -25,7 +25,7 @@ pub struct Pem {
     pub verify_hostname: bool,
 }
 
-/// Everything that a [`Context`] is built from.
+/// The properties and store contents from which a TLS [`Context`] is built.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Inputs {
     pub(crate) properties: Properties,
@@ -112,8 +112,8 @@ impl Context {
         self.check_names(previous, |old, new| old.hosts.iter().find(|it| !new.hosts.contains(it)))
     }
 
-    /// Fails if the new certificate drops the host name in the previous certificate's common name
-    /// (CN). Applies only if the previous certificate had no subject alternative host names.
+    /// Fails if the previous certificate identified its host only by its common name (CN), and the
+    /// new certificate is not valid for that host name.
     pub(crate) fn check_common_name(&self, previous: &Self) -> Result<(), Error> {
         self.check_names(previous, |old, new| {
             let mut names = new.hosts.iter().chain(&new.fallback_host);
@@ -160,8 +160,8 @@ fn parse(source: &Source, certificates: &Certificates) -> Result<Vec<Certificate
     })
 }
 
-/// Pairs the private key with its certificate chain. Checks here that they match, because rustls
-/// cannot parse the X.509 v1 certificates that Java clients accept.
+/// Pairs the private key with its certificate chain, and checks that they match. The check is not
+/// left to rustls, which cannot parse the X.509 v1 certificates that Java clients accept.
 fn certified_key(
     source: &Source,
     identity: Identity,
@@ -224,8 +224,8 @@ fn server(
             verifier.require_client_certificate = mode != "requested";
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
-        // Require a trust store: the system's CAs would admit any client with a publicly issued
-        // certificate.
+        // Client authentication requires a trust store. Falling back to the system's CAs would
+        // admit any client with a publicly issued certificate.
         (_, None) => {
             return Err(Error::new(
                 "ssl.truststore.location",

@@ -36,8 +36,8 @@ impl Stores {
         self.reconfigure(&self.context().inputs.properties)
     }
 
-    /// Like [`Stores::reload`], but keeps the current stores if they pass a test handshake
-    /// ([`Trial`]) that the new ones fail.
+    /// Like [`Stores::reload`], but first runs a test handshake ([`Trial`]). Keeps the current
+    /// stores if the handshake works with them and fails with the new ones.
     pub fn reload_after(&self, trial: Trial) -> Result<bool, Error> {
         self.replace(&self.context().inputs.properties, Some(trial))
     }
@@ -47,7 +47,8 @@ impl Stores {
         trial.run(&self.context())
     }
 
-    /// Fails if these stores fail a test handshake ([`Trial`]) that the previous ones pass.
+    /// Checks that these stores can replace `previous`. Returns an error if a test handshake
+    /// ([`Trial`]) works with `previous` but not with these stores.
     pub fn check_replacement(&self, previous: &Self, trial: Trial) -> Result<(), Error> {
         trial.compare(&previous.context(), &self.context())
     }

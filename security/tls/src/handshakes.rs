@@ -1,7 +1,8 @@
 //! Bounds the number and duration of connections that have not authenticated yet.
 //!
-//! When all slots are taken, a new connection evicts the oldest one, so stalled handshakes cannot lock
-//! clients out. Each gets a grace period first, so a burst of clients queues instead of evicting itself.
+//! At the limit, a new connection evicts the oldest one, so stalled handshakes cannot lock clients
+//! out. A connection is safe from eviction for a grace period, so that in a burst, new clients wait
+//! instead of evicting each other.
 
 use std::collections::BTreeMap;
 use std::io;

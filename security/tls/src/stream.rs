@@ -31,8 +31,8 @@ impl From<TcpStream> for Stream {
 }
 
 impl Stream {
-    /// The limit on buffered outgoing ciphertext. This much takes one system call to write, and
-    /// fits in the CPU's cache.
+    /// The limit on buffered outgoing ciphertext: large enough to need few system calls, and small
+    /// enough to fit in the CPU's cache.
     pub const BUFFERED_BYTES_MAX: usize = 256 << 10;
 
     pub(crate) fn encrypted(mut stream: TlsStream<ReadAhead>) -> Self {
@@ -78,8 +78,9 @@ impl Stream {
         }
     }
 
-    /// Reads into the spare capacity of a buffer, which must have some; 0 is the end of the stream. The
-    /// buffer is requested only when there is data, so an idle connection needs none.
+    /// Reads into the buffer that `buffer` returns, which must have spare capacity. Returns the
+    /// number of bytes read, or 0 at the end of the stream. `buffer` is called only when data is
+    /// available, so an idle connection needs no buffer.
     #[inline]
     pub fn poll_read_into<'a>(
         &mut self,

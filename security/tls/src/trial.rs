@@ -12,8 +12,8 @@ use crate::{Error, property};
 /// The maximum number of round trips in a test handshake. TLS 1.2 needs two, and TLS 1.3 fewer.
 const ROUND_TRIPS: usize = 3;
 
-/// Whether a test handshake checks a certificate only as a TLS client's or also as a TLS server's,
-/// depending on how it is used within the cluster.
+/// The roles in which a test handshake checks a certificate: TLS client only, or both client and
+/// server. This depends on how the cluster uses the certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trial {
     Client,
@@ -48,8 +48,9 @@ impl Trial {
         })
     }
 
-    /// Fails if `previous` passes the test handshake and `next` does not. Failing both is allowed:
-    /// a cluster's servers may trust each other's certificates, but not their own.
+    /// Returns an error if the test handshake works with `previous` but not with `next`. It may
+    /// fail with both, because a cluster's servers may trust each other's certificates but not
+    /// their own.
     pub(crate) fn compare(self, previous: &Context, next: &Context) -> Result<(), Error> {
         let keeps = |check: &dyn Fn(&Context) -> Result<(), Error>| match check(next) {
             Err(error) if check(previous).is_ok() => Err(error),
@@ -59,8 +60,9 @@ impl Trial {
         keeps(&check_principal)?;
         match self {
             Self::ClientAndServer => next.check_common_name(previous),
-            // Test a changed trust store against this client's own certificate, since the servers
-            // that it must trust usually have the same issuer.
+            // The trust store has changed, so check that it still trusts this client's own
+            // certificate. That certificate stands in for those of the servers, which usually have
+            // the same issuer.
             Self::Client if next.pem.trusted != previous.pem.trusted => {
                 keeps(&|it| Self::ClientAndServer.run(it))
             }
@@ -69,7 +71,8 @@ impl Trial {
     }
 }
 
-/// Fails if a listener with the same mapping rules finds no principal for this certificate.
+/// Fails if client authentication is enabled and `ssl.principal.mapping.rules` maps the key store's
+/// certificate to no principal.
 fn check_principal(context: &Context) -> Result<(), Error> {
     let (key, properties) = ("ssl.principal.mapping.rules", &context.inputs.properties);
     let is_requested = property(properties, "ssl.client.auth").is_some_and(|it| it != "none");

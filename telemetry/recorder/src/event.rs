@@ -50,8 +50,8 @@ impl LeaderState {
 pub enum BrokerFailure {
     ProcessExited,
     Restarted,
-    /// The broker's session timed out. `silent_ms` counts from its last heartbeat, or from the
-    /// controller's election if that was later.
+    /// The broker's session timed out. `silent_ms` is the time since the broker's last heartbeat,
+    /// or since the controller's election if that was later.
     SessionExpired {
         silent_ms: u64,
     },
@@ -67,8 +67,8 @@ pub enum ControllerFailure {
     ProcessExited,
     /// The `/controller` znode does not exist, so no controller is active.
     ZnodeDeleted,
-    /// The `/controller` znode exists, but this standby is to replace its owner, for example in a
-    /// leadership transfer.
+    /// The `/controller` znode exists, but this standby is going to replace its owner, for example
+    /// in a leadership transfer.
     Takeover,
     #[serde(other)]
     Unknown,
@@ -193,9 +193,9 @@ pub enum Event {
     LogsRecovered {
         replicas: usize,
     },
-    /// The broker applied a metadata update that changed `partitions` partitions. It leads
-    /// `leading` of them, and recorded no `PartitionChanged` event for `omitted` of those that it
-    /// leads.
+    /// The broker applied a metadata update. `partitions` is the number of changed partitions, and
+    /// `leading` is how many of those this broker leads. `omitted` is how many of the led
+    /// partitions got no `PartitionChanged` event.
     MetadataApplied {
         position: Position,
         partitions: usize,
@@ -221,8 +221,8 @@ pub enum Event {
         partition: PartitionId,
         end_offset: i64,
     },
-    /// A partition's high watermark passed the first batch appended since a leader or ISR change,
-    /// or records that were already awaiting replication at that change.
+    /// A partition's high watermark advanced after a leader or ISR change. It passed either the
+    /// first batch appended since that change, or the records that were then awaiting replication.
     HighWatermarkAdvanced {
         partition: PartitionId,
         offset: i64,

@@ -26,7 +26,7 @@ pub fn record(event: Event) {
     log().push(uptime_us(), unix_us(), event);
 }
 
-/// The events of these scopes that follow the cursor, oldest first.
+/// Returns the recorded events after the cursor `after` whose class is in `scopes`, oldest first.
 pub fn read(after: Cursor, scopes: &[Scope]) -> Page {
     log().read(after, scopes, uptime_us())
 }

@@ -10,8 +10,8 @@ use crate::event::{Event, Scope};
 /// The maximum number of events in each ring buffer.
 const EVENTS_MAX: usize = 1024;
 
-/// A reader's position in the event log. With a cursor from another process, reading starts at the
-/// oldest event.
+/// A reader's position in the event log. If the cursor was issued by another server process, for
+/// example before a restart, reading starts at the oldest event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     /// Identifies the process by its start time.
@@ -41,12 +41,13 @@ pub struct Page {
     /// Whether events after the cursor were evicted before this read.
     pub overflowed: bool,
     pub events: Vec<Entry>,
-    /// The current state of this server's replicas of the topic in the request, if it named one.
+    /// The current state of this server's replicas of the requested topic. Empty if the request
+    /// named no topic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaSample>,
 }
 
-/// The state of a replica at the time of a read.
+/// The state of a replica at the time when the event log was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSample {
     pub partition: i32,

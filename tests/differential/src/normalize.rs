@@ -1,5 +1,5 @@
-//! Removes from responses what two correct clusters may disagree on: generated ids, the current
-//! time, prose, and the order of sets.
+//! Normalizes responses by removing what may differ between two correct clusters: generated ids,
+//! the current time, free-text messages, and the order of unordered arrays.
 
 use std::ops::Range;
 
@@ -8,14 +8,15 @@ use serde_json::{Map, Value};
 
 use crate::codec::{self, NO_UUID, number, text};
 
-/// Ids that the workload sends although no cluster has generated them.
+/// An id that no cluster has generated, which the workload sends to test the handling of unknown
+/// ids.
 pub(crate) const UNKNOWN_UUID: &str = "11111111-1111-1111-1111-111111111111";
 pub(crate) const UNKNOWN_ID: i64 = 999_999_999;
 /// The prefix of member ids that the workload chooses itself.
 pub(crate) const CHOSEN_MEMBER: &str = "member";
 
-/// Timestamps in this range (2023 to 2096) count as the current time. The workload's own lie
-/// outside it.
+/// Timestamps in this range (2023 to 2096) are assumed to come from a broker's clock, and are
+/// normalized to "now". The timestamps that the workload generates lie outside this range.
 const CURRENT_TIME_MS: Range<i64> = 1_700_000_000_000..4_000_000_000_000;
 const IGNORED: [&str; 8] = [
     "ErrorMessage",
@@ -28,7 +29,7 @@ const IGNORED: [&str; 8] = [
     "PartitionSize",
 ];
 const ORDERED: [&str; 2] = ["Records", "Synonyms"];
-/// Fields that identify an element of a set.
+/// The fields that identify an element of an unordered array in a response, such as a topic's name.
 const IDENTITY: [&str; 15] = [
     "Name",
     "Topic",
@@ -50,7 +51,8 @@ const IDENTITY: [&str; 15] = [
 /// Normalizes the responses of one episode (the requests of one seed).
 #[derive(Default)]
 pub(crate) struct Normalizer {
-    /// The name prefix of everything that this seed's requests create.
+    /// The name prefix of the topics, groups and other resources that the current test case
+    /// creates.
     pub(crate) prefix: String,
     /// Generated ids in order of appearance, each with an alias such as `$topic0`.
     aliases: Vec<(Value, String)>,
@@ -61,7 +63,8 @@ impl Normalizer {
         Self { prefix: format!("seed{seed}-"), aliases: Vec::new() }
     }
 
-    /// Replaces the aliases in a request by this cluster's ids.
+    /// Replaces the aliases in a recorded request, such as `$topic0`, with the ids that the cluster
+    /// under test generated.
     pub(crate) fn resolve(&self, value: &mut Value) {
         match value {
             Value::Array(items) => items.iter_mut().for_each(|it| self.resolve(it)),
@@ -120,8 +123,8 @@ impl Normalizer {
             }
             _ if CURRENT_TIME_MS.contains(&number) => return Some("now".into()),
             "TopicId" if text != NO_UUID && text != UNKNOWN_UUID => "$topic",
-            // Do not alias producer id 0: `Session::open` takes it, and it is the default of some
-            // fields.
+            // Replace generated producer ids with aliases. Leave 0 unchanged: it is the default of
+            // some fields, and `Session::open` uses it up so that no test producer gets it.
             "ProducerId" if number > 0 && number != UNKNOWN_ID => "$producer",
             "SessionId" if number != 0 && number != UNKNOWN_ID => "$session",
             "MemberId" | "Leader" if !text.is_empty() && !text.starts_with(CHOSEN_MEMBER) => {

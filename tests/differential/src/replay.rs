@@ -11,9 +11,11 @@ use crate::session::{Episode, Session};
 
 #[derive(Default)]
 pub(crate) struct Report {
-    /// Each documented pattern, and the number of differences that it matched.
+    /// Each pattern for a known, documented difference from Kafka, and how many differences it
+    /// matched.
     documented: Vec<(String, usize)>,
-    /// By kind of difference: how often it occurred, and its shortest example.
+    /// The undocumented differences from Kafka, by kind: how often each occurred, and its shortest
+    /// example.
     unexpected: BTreeMap<String, (usize, String)>,
     apis: BTreeSet<String>,
     recorded: usize,

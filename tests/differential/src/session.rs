@@ -19,7 +19,8 @@ use crate::normalize::Normalizer;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// The topic whose configuration shows how far the broker has applied the metadata.
+/// A topic whose config the test changes and reads back, to wait until the broker has applied all
+/// earlier metadata changes.
 const BARRIER: &str = "barrier";
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -32,12 +33,13 @@ pub(crate) struct Request {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Step {
     Call(Request),
-    /// Sends a request as a SASL/PLAIN user whose password is its name, on the next port.
+    /// Sends a request as the given SASL/PLAIN user, whose password equals its name. The SASL
+    /// listener's port is one above the plaintext port.
     CallAs(String, Request),
     /// Runs the shell command in `DIFFERENTIAL_SWITCH`, if that is set.
     SwitchMode,
-    /// Sends a JoinGroup request on a second connection. The result is whether it waits for the
-    /// group's other member.
+    /// Starts a JoinGroup request on a second connection. The step's result is whether the request
+    /// blocks, waiting for the group's other member to rejoin.
     BeginJoin(Request),
     FinishJoin(Request),
     AwaitMetadata,
@@ -74,14 +76,15 @@ pub(crate) struct Session {
     pub(crate) normalizer: Normalizer,
     address: String,
     idle: Vec<TcpStream>,
-    /// Authenticated connections. They stay open while the ACLs change.
+    /// The authenticated connection of each user, by user name. They stay open while the ACLs
+    /// change.
     users: HashMap<String, TcpStream>,
     joining: Option<TcpStream>,
     barriers: u64,
 }
 
 impl Session {
-    /// Waits until the coordinators of a new cluster are ready.
+    /// Opens a test session with a new cluster, and waits until its coordinators are ready.
     pub(crate) fn open(codec: Codec, address: &str) -> Result<Self> {
         let (normalizer, address) = (Normalizer::default(), address.to_owned());
         let mut session = Self {
@@ -135,7 +138,8 @@ impl Session {
         Ok(result)
     }
 
-    /// Retries as clients do when InitProducerId first has to abort a transaction.
+    /// Sends a request, and retries once after CONCURRENT_TRANSACTIONS, as clients do.
+    /// InitProducerId returns that error while it aborts an open transaction.
     fn call_and_retry(&mut self, request: &Request) -> Result<Value> {
         let response = self.call(&request.api, request.version, request.body.clone())?;
         if response["ErrorCode"] != ErrorCode::ConcurrentTransactions.code() {
@@ -195,8 +199,9 @@ impl Session {
         Ok(waits)
     }
 
-    /// Waits until the broker has applied all metadata, by changing a topic config twice. A change
-    /// is visible before it is fully applied, but only after the previous one is.
+    /// Waits until the broker has applied all earlier metadata changes, by twice changing a topic
+    /// config and reading it back. Once is not enough: a change can be visible before it is fully
+    /// applied, but by then the previous change has been applied.
     fn await_metadata(&mut self) -> Result<()> {
         let key = "delete.retention.ms";
         for _ in 0..2 {

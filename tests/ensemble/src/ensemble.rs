@@ -59,8 +59,8 @@ impl Ensemble {
 
     /// Expires the sessions whose timeout has elapsed. Call it every half tick.
     pub fn tick(&mut self, now_ms: i64) -> Outputs {
-        // Missed ticks mean that the ensemble was down. Renew every session then, as a new leader
-        // would.
+        // A long gap between ticks means that the ensemble was down. In that case renew every
+        // session, as a newly elected ZooKeeper leader does.
         let was_away = now_ms - self.ticked_ms > 2 * self.tick_ms;
         self.ticked_ms = now_ms;
         let mut outputs = Vec::new();
@@ -78,7 +78,8 @@ impl Ensemble {
         outputs
     }
 
-    /// What a copy of the data directory holds: znodes and sessions, but no connections or watches.
+    /// Returns the state that a backup of ZooKeeper's data directory would hold: znodes and
+    /// sessions, but no connections or watches.
     pub fn backup(&self) -> Self {
         let mut copy = self.clone();
         self.connections.keys().for_each(|connection| copy.disconnected(*connection));

@@ -49,7 +49,8 @@ impl Server {
         self.shared().ensemble.backup()
     }
 
-    /// Replaces all data. Every server must be stopped.
+    /// Replaces the ensemble's znodes and sessions with `backup`. Every server must be stopped
+    /// first.
     pub fn restore(&self, backup: Ensemble) {
         self.shared().ensemble = backup;
     }
@@ -105,7 +106,7 @@ impl Shared {
     }
 }
 
-/// One client's connection; the ensemble forgets it when this is dropped.
+/// One client's connection. Dropping it unregisters the connection from the ensemble.
 struct Connection {
     id: ConnectionId,
     server: Server,

@@ -84,7 +84,7 @@ fn action() -> impl Strategy<Value = Action> {
 #[test]
 fn the_ensemble_answers_as_zookeeper_does() {
     let real = server::Server::start();
-    // Wait until ZooKeeper serves requests: it opens its port earlier.
+    // Wait until ZooKeeper serves requests, because it opens its port before it is ready.
     while !Client::reaches(real.port) {}
     let twin = twin();
     // Use fixed scripts unless `PROPTEST_CASES` is set, so that only a code change can fail the
@@ -127,7 +127,8 @@ fn twin() -> u16 {
     port.recv().unwrap()
 }
 
-/// Plays a script below `root`, and returns what the sessions saw.
+/// Runs a test script under the znode `root` of the server at `port`. Returns a transcript of the
+/// responses and watch events that the sessions received.
 fn play(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> {
     let mut clients: Vec<Client> = (0..SESSIONS).map(|_| Client::begin(port)).collect();
     let create = |path: &str| {
@@ -172,7 +173,7 @@ fn play(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> {
     seen.lines
 }
 
-/// What a session received as a result of one request.
+/// The watch events and the response that a session received after one request.
 struct Heard {
     events: Vec<(EventKind, String)>,
     answer: String,
@@ -263,7 +264,8 @@ impl Client {
         Self { stream, session, xid: 0, zxid: 0 }
     }
 
-    /// Whether the server is ready. Uses `srvr`, because an extra session would consume zxids.
+    /// Whether the server is ready. Checks with ZooKeeper's `srvr` command, because opening a
+    /// session would consume zxids, which the test compares.
     fn reaches(port: u16) -> bool {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         // Set a timeout: ZooKeeper may never respond on a connection opened during its startup.

@@ -1,5 +1,5 @@
-//! Record batches in every codec: what a leader's validation accepts, a reader must be able to
-//! read.
+//! Fuzzes record batches in every codec. Any batch that passes a leader's validation must be
+//! readable by a consumer.
 
 use bytes::Bytes;
 use records::{
@@ -49,7 +49,8 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     })
     .ok()?;
     let declared = Ok(header.records_count as usize);
-    // Check the record count only if offsets are consecutive: a leader rewrites any other batch.
+    // Check the record count only if the offsets are consecutive. A leader rewrites any other batch
+    // before storing it, and the rewritten batch is checked below.
     if in_order && header.records_count - 1 == header.last_offset_delta {
         assert_eq!(read, declared);
     }

@@ -1,5 +1,5 @@
-//! Logs of `__consumer_offsets` and `__transaction_state`: a coordinator that loads one must be
-//! able to run on it.
+//! Fuzzes the records of `__consumer_offsets` and `__transaction_state`. A coordinator that loads
+//! them successfully must then run without panicking.
 
 use coordinator_state::Record;
 use kafka::Data;

@@ -21,7 +21,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     (1..=requests.len()).map(|count| framing::join(&requests[..count])).collect()
 }
 
-/// A classic member commits an offset, and then a member of the consumer protocol joins and leaves.
+/// Returns the requests of a protocol migration, as a fuzzing seed: a classic member commits an
+/// offset, then a KIP-848 member joins and leaves.
 fn migration() -> Vec<Vec<u8>> {
     let (group_id, member_id) = (|| Str::from("g"), || Str::from(format!("c-{}", Uuid::nil())));
     let subscription =

@@ -1,5 +1,5 @@
-//! A snapshot and a segment of Kafka's metadata log: what `janus adopt` accepts, a controller must
-//! be able to load.
+//! Fuzzes the reader of Kafka's KRaft snapshots and log segments. A controller must be able to load
+//! any metadata that `janus adopt` imports from them.
 
 use metadata::adopted::{AdoptedMetadata, LogEnd};
 use metadata::identity::frame;
@@ -15,8 +15,8 @@ const SNAPSHOT: &[u8] = include_bytes!(
 const SEGMENT: &[u8] =
     include_bytes!("../../fixtures/kraft/__cluster_metadata-0/00000000000000000000.log");
 
-/// The seed inputs. In each, the first part has the snapshot's batch count and end offset, and
-/// every other part is a batch.
+/// Returns the seed inputs. Each consists of a header part (the snapshot's batch count and end
+/// offset), followed by one part per record batch.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let batches =
         |file: &[u8]| Vec::from_iter(records::batches(file).map(|it| file[it.unwrap().0].to_vec()));

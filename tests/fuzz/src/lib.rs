@@ -25,7 +25,7 @@ pub struct Target {
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Runs the parser under test. Returns `None` if it rejected the input.
     parse: fn(&[u8]) -> Option<()>,
-    /// The peak heap usage that is allowed for an input of any size.
+    /// The fixed part of the peak heap limit, in bytes. An allowance per input byte is added to it.
     heap_bytes: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Runs a coordinator shard whose writes all succeed at once.
+//! Runs a shard (the state machine of a group or transaction coordinator for one partition) on a
+//! fake log, where every write succeeds immediately.
 
 use std::collections::VecDeque;
 
@@ -17,10 +18,11 @@ pub(crate) fn cluster() -> FixedCluster {
 
 pub(crate) struct Running<S: Shard> {
     shard: S,
-    /// A second shard that replays the records that `shard` writes, to check that they are
-    /// readable.
+    /// A second coordinator state machine, which replays the records that `shard` writes to check
+    /// that they are readable.
     follower: S,
-    /// Computes the outcome of a call that the shard makes, or `None` if the call never finishes.
+    /// Simulates the result of an outgoing call that the coordinator makes. Returns `None` if the
+    /// call never finishes.
     call: fn(S::Call) -> Option<S::Outcome>,
     cluster: FixedCluster,
     now_ms: i64,
@@ -29,7 +31,8 @@ pub(crate) struct Running<S: Shard> {
 }
 
 impl<S: Shard> Running<S> {
-    /// Loads a shard from its log. Returns `None` if a record is rejected.
+    /// Loads a coordinator state machine by replaying its log. Returns `None` if a record is
+    /// rejected.
     pub(crate) fn load(
         config: S::Config,
         log: &[Record],
@@ -73,7 +76,8 @@ impl<S: Shard> Running<S> {
         self.step(S::tick);
     }
 
-    /// Lets sessions and stored state expire, and returns the number of replies.
+    /// Advances the clock until sessions and stored state have expired, then unloads the
+    /// coordinator. Returns the total number of responses.
     pub(crate) fn finish(mut self) -> usize {
         for ms in [45_000, 600_000, 30 * 86_400_000] {
             self.advance(ms);

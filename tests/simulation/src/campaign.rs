@@ -1,4 +1,5 @@
-//! Runs many histories (test scenarios) in parallel, from seeds or files, optionally with a mutant.
+//! Runs many simulation scenarios (called histories) in parallel, from seeds or files, optionally
+//! with a mutant (a deliberate bug) enabled.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use crate::phases;
 use crate::supervisor::{self, Limits};
 use crate::worker::{Job, Worker};
 
-/// The coordination modes that exist in production, unlike the in-memory mode.
+/// The metadata stores that exist in production, which excludes the simulation's in-memory store.
 const REAL_MODES: [Mode; 2] = [Mode::Raft, Mode::Zookeeper];
 const NO_PANIC: &str = "nothing panics while it holds the lock";
 
@@ -132,8 +133,9 @@ impl Campaign {
         Job { name, history: history.to_string(), mode: self.mode, mutant: None, plant: None }
     }
 
-    /// Returns whether each injected delay was attributed to the right failover phase, in both
-    /// modes.
+    /// Tests the analysis that splits a failover into phases: injects a delay into one phase at a
+    /// time, in raft and ZooKeeper mode. Returns whether every delay was attributed to the right
+    /// phase.
     pub fn phases(&self) -> Result<bool, String> {
         let (mut worker, mut passed) = (Worker::start(self.limits)?, true);
         for (mode, phase) in [Mode::Raft, Mode::Zookeeper]
@@ -217,8 +219,8 @@ impl Campaign {
         Ok(is_in_time)
     }
 
-    /// Runs saved scenarios. Returns whether each passed, or failed as expected if it has a `fails
-    /// until` line.
+    /// Runs saved scenarios, and returns whether all had the expected result. A scenario with a
+    /// `fails until` line is expected to fail, and any other to pass.
     pub fn play(&self, files: &[PathBuf]) -> Result<bool, String> {
         let failures = AtomicU64::new(0);
         let is_in_time = self.each(0..files.len() as u64, |worker, index| {
@@ -226,7 +228,8 @@ impl Campaign {
             let history = read_history(file)?;
             let name = file.file_stem().unwrap_or_default().to_string_lossy();
             let played = self.run(worker, &name, &history)?;
-            // Exceeding a resource limit or crashing does not count as the known failure.
+            // A scenario marked `fails until` is expected to fail, but a crash or an exceeded
+            // resource limit does not count as that expected failure.
             let is_stopped = !played.passed && supervisor::STOP_KINDS.contains(&played.kind());
             let fails_until = history.fails_until.filter(|_| !is_stopped);
             let RunResult { passed, mut text } = played;
@@ -249,7 +252,8 @@ impl Campaign {
         Ok(is_in_time && failures.into_inner() == 0)
     }
 
-    /// Runs seeds, and saves the histories that fail. Returns whether all of them ran and passed.
+    /// Runs the scenarios generated from a range of seeds, and saves those that fail. Returns
+    /// whether all of them ran and passed.
     pub fn seeds(&self, options: &Seeds) -> Result<bool, String> {
         let resume = options.resume.as_deref();
         let text = resume.and_then(|file| std::fs::read_to_string(file).ok());
@@ -303,8 +307,8 @@ impl Campaign {
         Ok(is_in_time && failed.is_empty() && is_covered)
     }
 
-    /// Runs seeds with each mutant until one fails, alternating between raft and ZooKeeper mode.
-    /// Returns whether all mutants were detected.
+    /// For each mutant (a deliberate bug), runs seeds until one fails, alternating between raft and
+    /// ZooKeeper mode. Returns whether all mutants were detected.
     pub fn mutants(&self, only: Option<&str>, within: u64) -> Result<bool, String> {
         if let Some(only) = only.filter(|only| mutants::ALL.iter().all(|it| it.1 != *only)) {
             let names: Vec<&str> = mutants::ALL.iter().map(|it| it.1).collect();
@@ -333,7 +337,7 @@ impl Campaign {
         Ok(all_found)
     }
 
-    /// The first seed that fails because of a mutant, and its failure.
+    /// Returns the first seed that fails because of a mutant (a deliberate bug), and its failure.
     fn find(
         &self,
         mutant: &str,
@@ -354,7 +358,8 @@ impl Campaign {
             if passed {
                 return Ok(true);
             }
-            // Rerun the seed without the mutant: if it still fails, it has not detected the mutant.
+            // Rerun the seed without the mutant (the deliberate bug). If it fails again, the
+            // failure has another cause and does not count as a detection.
             if !worker.run(&Job { mutant: Some(String::new()), ..job })?.0 {
                 let count = unrelated.fetch_add(1, Relaxed) as usize + 1;
                 let error = format!("{count} seeds fail without a mutant; run `simulation seeds`");

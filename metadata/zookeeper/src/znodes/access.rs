@@ -38,7 +38,8 @@ pub(crate) fn directories() -> Vec<String> {
     acl_directories().chain([USERS, CLIENTS, IPS].map(str::to_owned)).collect()
 }
 
-/// For a user's znode, returns the parent of its quotas per client id.
+/// For the znode `/config/users/<user>`, returns the path of its `clients` child, which holds that
+/// user's per-client-id quotas. `None` for other znodes.
 pub(crate) fn subdirectory(znode: &Znode) -> Option<String> {
     matches!(znode, Znode::Entity(QuotaEntity::User(_)))
         .then(|| format!("{}/clients", znode.path()))
@@ -251,7 +252,8 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage) -> Vec<Change
     changes
 }
 
-/// Rewrites the znode of every user that has a credential, with only its quotas.
+/// Returns the path and new value of each user znode that has a SCRAM credential. The new value
+/// keeps only the user's quotas.
 pub(crate) fn remove_credentials(image: &ClusterImage) -> Vec<(String, Vec<u8>)> {
     let quotas = ClusterImage { quotas: image.quotas.clone(), ..ClusterImage::default() };
     let users: BTreeSet<_> =

@@ -11,11 +11,12 @@ use metadata::{
 use super::json::{self, Assignment, ReadError, TopicValue};
 use super::{Directory, Znode, access};
 
-/// Collects znodes in any order, except that a topic must precede its partition states.
+/// Builds the metadata image from znodes. They may be added in any order, except that a topic must
+/// precede its partition states.
 #[derive(Debug, Default)]
 pub(crate) struct Assembly {
     image: ClusterImage,
-    /// Partitions whose state has not been added yet.
+    /// The replica assignments of partitions whose state znode has not been read yet.
     assignments: BTreeMap<TopicPartition, Assignment>,
     errors: Vec<ReadError>,
     findings: Vec<String>,
@@ -26,7 +27,8 @@ pub(crate) struct Assembly {
 #[derive(Debug)]
 pub(crate) struct Assembled {
     pub(crate) image: ClusterImage,
-    /// Anomalies that another ZooKeeper client must have caused.
+    /// Descriptions of unexpected or missing znodes, which indicate changes by another ZooKeeper
+    /// client.
     pub(crate) findings: Vec<String>,
     /// Deleted topics whose znodes have not all been removed yet.
     pub(crate) leftovers: Vec<Arc<str>>,
@@ -54,7 +56,7 @@ impl Assembly {
             Znode::ClusterId => {
                 Record::Cluster(Cluster { id: json::parse_cluster_id(path, data)? })
             }
-            // These znodes exist, empty, before their first write.
+            // Skip these znodes while they are empty: they are created without data at startup.
             Znode::ProducerIds | Znode::Features if data.is_empty() => return Ok(()),
             Znode::ProducerIds => Record::ProducerIds(json::parse_producer_ids(path, data)?),
             Znode::Features => {
@@ -127,8 +129,8 @@ impl Assembly {
 
     /// Completes the image. All read errors are logged; the first one is returned.
     pub(crate) fn finish(mut self) -> Result<Assembled, ReadError> {
-        // Kafka's tools may write only a topic's assignment, and leave the states to the
-        // controller.
+        // Give an initial state to each partition that has no state znode. Kafka's tools may write
+        // only a topic's assignment, and expect the controller to create the states.
         for (id, assignment) in std::mem::take(&mut self.assignments) {
             if self.image.topics.contains_key(&id.topic) {
                 let path = Znode::State(id.clone()).path();

@@ -13,8 +13,8 @@ use super::json::{FORMAT_VERSION, ReadError, parse, render};
 #[derive(Serialize)]
 struct BrokerIdJson<'a> {
     version: u32,
-    /// `host` and `port` are those of the first plaintext listener, for very old clients. Without
-    /// one they are null and -1.
+    /// The host of the first plaintext listener, for very old clients. If there is no such
+    /// listener, `host` is null and `port` is -1.
     host: Option<&'a str>,
     port: i32,
     jmx_port: i32,
@@ -76,8 +76,9 @@ pub(crate) fn parse_candidate(path: &str, data: &[u8]) -> Result<String, ReadErr
 /// The contents of `/janus/offset`: the metadata offset and token of the controller's last commit.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OffsetJson {
-    /// The format version, which is the finalized `janus.version`. A standby of an older release
-    /// rejects it when elected, and so cannot commit.
+    /// The znode format version, which equals the finalized `janus.version`. A controller of an
+    /// older release checks this field when it is elected, and does not commit if the version is
+    /// too new.
     pub(crate) version: u32,
     pub(crate) offset: Offset,
     /// A unique token, by which a controller recognizes its own commit after a lost response.
@@ -152,8 +153,8 @@ pub(crate) struct Lock {
     pub(crate) endpoint: Option<String>,
     /// The controller that is asked to take over.
     pub(crate) successor: Option<ControllerId>,
-    /// Set once the cluster has switched to raft, to the raft quorum's generation. The znode then
-    /// only blocks elections, and names no leader.
+    /// `None` until the cluster switches to raft; then the raft quorum's generation (its sequence
+    /// number as a metadata store). Such a znode only blocks elections, and names no leader.
     pub(crate) left: Option<u32>,
 }
 

@@ -54,8 +54,9 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, R
     }
 }
 
-/// The Janus format version of a znode: the top-level `version` below `/janus`, and that of the
-/// JSON field `janus` elsewhere.
+/// Reads the Janus format version from a znode's JSON. Znodes below `/janus` have it in the
+/// top-level field `version`. Kafka's znodes have it in the `version` field of their `janus`
+/// object.
 fn format_of(path: &str, data: &[u8]) -> Option<u32> {
     #[derive(Deserialize)]
     struct Ours {
@@ -77,7 +78,7 @@ pub(crate) fn render(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("maps with names as keys are JSON")
 }
 
-/// A znode below `/janus` that holds a record's fields next to a format version.
+/// Encodes `value` as the JSON of a znode below `/janus`, and adds the format version for `level`.
 pub(crate) fn versioned(level: Level, value: &impl Serialize) -> Vec<u8> {
     #[derive(Serialize)]
     struct Versioned<T> {
@@ -228,8 +229,8 @@ struct TopicJson {
 #[derive(Serialize, Deserialize)]
 struct TopicExtra {
     version: u32,
-    /// The topic's partition count. It is 0 if there is no topic id: the listed partitions then
-    /// belong to a topic that is being created.
+    /// The topic's partition count. It is 0 while the topic is being created, when the znode
+    /// already lists partitions but has no topic id yet.
     partitions: i32,
 }
 
@@ -241,8 +242,8 @@ pub(crate) struct Assignment {
     pub(crate) removing: Vec<BrokerId>,
 }
 
-/// The contents of a topic's znode: the id and partition count, unless the topic is partly created
-/// or deleted, and all assignments.
+/// The parsed contents of a topic's znode. `topic` is the topic id and partition count, or `None`
+/// if the topic is partly created or deleted. `assignments` is keyed by partition index.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct TopicValue {
     pub(crate) topic: Option<(Uuid, i32)>,
@@ -326,7 +327,8 @@ struct StateExtra {
     elr: Vec<BrokerId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_known_leader: Option<BrokerId>,
-    /// Whether the real ISR is empty. `isr` then holds substitutes, because Kafka needs an ISR.
+    /// Whether the ISR is really empty. Kafka requires a non-empty `isr` field, so that field then
+    /// lists the ELR or the last known leader instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     isr_is_empty: bool,
     #[serde(default, skip_serializing_if = "PartitionStates::is_empty")]

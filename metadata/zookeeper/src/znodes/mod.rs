@@ -93,8 +93,8 @@ pub(crate) enum Znode {
     ProducerIds,
     Features,
     Mode,
-    /// Broker epochs up to this one must not be reused. Missing until a broker is unregistered or
-    /// the metadata is recovered.
+    /// The znode with the highest broker epoch that must not be reused. It does not exist until a
+    /// broker is unregistered or the metadata is recovered.
     LastBrokerEpoch,
     /// How far a switch from raft has copied the metadata into ZooKeeper. Missing if there was no
     /// such switch.

@@ -22,8 +22,8 @@ const PACKET_BYTES_MAX: usize = 0xf_ffff;
 const OVERHEAD_BYTES: usize = 1024;
 /// Maximum size of the changes of one transaction.
 pub(crate) const CHANGES_BYTES_MAX: usize = PACKET_BYTES_MAX - OVERHEAD_BYTES;
-/// The maximum number of changes in one cleanup transaction. The lease is renewed between
-/// transactions, and a packet full of deletions can take a busy server longer than the lease lasts.
+/// The maximum number of changes in one transaction that cleans up a deleted topic. A larger one
+/// could block a busy ZooKeeper server until the controller's session lease expired.
 const CHUNK_CHANGES_MAX: usize = 1_000;
 
 /// An operation on one znode.
@@ -89,8 +89,8 @@ impl Limits<'_> {
     }
 }
 
-/// Returns the transactions (at least one) that apply records to the znodes holding an image.
-/// `term` is the controller epoch under which they are written.
+/// Splits `records` into one or more ZooKeeper transactions, given that the znodes currently hold
+/// the image `before`. `term` is the controller epoch under which the records are written.
 pub(crate) fn plan(
     before: &ClusterImage,
     records: &[Record],
@@ -124,7 +124,8 @@ pub(crate) fn plan(
     }
 }
 
-/// Hides a topic by rewriting it as an empty, incomplete one, then deletes its znodes.
+/// Deletes a topic that is too large for one transaction. The first transaction empties the topic's
+/// znode, so that readers no longer see the topic. The later ones delete its znodes.
 fn remove_in_steps(
     name: &Arc<str>,
     changes: Vec<Change>,
@@ -174,8 +175,9 @@ pub(crate) fn find_oversized(image: &ClusterImage, limits: Limits<'_>) -> Option
     (bytes > capacity).then(|| TooLarge { path: path.to_owned(), bytes, capacity })
 }
 
-/// The changes that turn the tree of one image into that of another. Parents are created before
-/// their children and deleted after them. The cost is proportional to the changes.
+/// Returns the znode changes that take ZooKeeper from the image `before` to the image `after`.
+/// Parents are created before their children and deleted after them. The cost is proportional to
+/// the changes.
 pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) -> Vec<Change> {
     let mut changes = Vec::new();
     singles(before, after, &mut changes);
@@ -229,7 +231,8 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     if let Some(ids) = &after.producer_ids
         && before.producer_ids != after.producer_ids
     {
-        // Always update this znode instead of creating it: it exists from the start, as in Kafka.
+        // Always update the producer id znode instead of creating it, because it is created at
+        // startup, as in Kafka.
         changes.push(put(true, &Znode::ProducerIds, json::producer_ids(ids)));
     }
     if let Some(mode) = &after.mode
@@ -253,8 +256,9 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     }
 }
 
-/// Adds the changes for deletion proofs, the records that permit brokers to remove log data. Their
-/// parent znode exists only while there are any, so never at `janus.version` 1.
+/// Adds the znode changes for deletion proofs, the records that permit brokers to remove log data.
+/// Their parent znode exists only while there is at least one, so it never exists at
+/// `janus.version` 1.
 fn deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
     let (had, has) = (!before.deletion_proofs.is_empty(), !after.deletion_proofs.is_empty());
     if has && !had {
@@ -328,7 +332,8 @@ fn diff_map<K: Ord, V: PartialEq>(
 struct TopicDelta<'a> {
     /// Whether the topic's own znode, which lists the replica assignments, must be written.
     assignments_changed: bool,
-    /// Partitions whose state must be written, each with whether its znode already exists.
+    /// The partitions whose state znode must be written. The flag is true if that znode already
+    /// exists.
     written: Vec<(bool, &'a Partition)>,
     removed: Vec<&'a Partition>,
 }

@@ -26,7 +26,8 @@ mod records;
 mod access_records;
 
 const WIDE: Limits<'static> = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX };
-/// A transaction size limit that splits batches, but fits any single topic or config.
+/// A transaction size limit that is small enough to split a batch of records, and large enough for
+/// any single topic or config.
 const NARROW: Limits<'static> = Limits { chroot: "/chroot", bytes_max: 3000 };
 const TERM: u64 = 4;
 
@@ -409,7 +410,7 @@ fn kafkas_own_tree_is_read() {
     let lock = coordination::parse_lock(CONTROLLER, &tree.0[CONTROLLER]).unwrap();
     assert_eq!((lock.controller, lock.term, lock.endpoint), (1, None, None));
 
-    // Changes that Janus writes on top of Kafka's tree can be read back too.
+    // Check that a change which Janus writes to the znodes that Kafka created can be read back.
     let shrunk = Record::from(Partition { partition_epoch: 1, leader: None, ..expected });
     for step in plan(&image, std::slice::from_ref(&shrunk), TERM, WIDE).unwrap() {
         tree.write(&step.changes);
@@ -452,7 +453,7 @@ fn a_topic_of_kafkas_tools_starts_without_states() {
     assert_eq!(findings.len(), 2);
 }
 
-/// Kafka also keeps an empty config znode for every topic.
+/// Every topic gets a config znode even if it has no overrides, as in Apache Kafka.
 #[test]
 fn a_topic_has_a_configuration_even_if_it_is_empty() {
     let path = "/config/topics/orders";
@@ -526,14 +527,16 @@ fn an_oversized_znode_is_detected_before_a_mode_switch() {
     assert!(error.contains("/config/brokers/<default> would take 1048"), "{error}");
 }
 
-/// Returns whether the controller accepts the command, and asserts that its records then fit.
+/// Returns whether the controller accepts the command. If it does, asserts that the resulting
+/// records fit into ZooKeeper's transaction size limit.
 fn accepted(image: &ClusterImage, command: &Command) -> bool {
     let Ok(records) = decide(&Defaults::default(), image, command) else { return false };
     plan(image, &records, TERM, WIDE).expect("the controller refuses what does not fit");
     true
 }
 
-/// Uses control characters as the worst case: JSON escapes each one to six bytes.
+/// A config that the controller accepts must fit into one ZooKeeper transaction. The test uses
+/// control characters as the worst case, because JSON escapes each one to six bytes.
 #[test]
 fn a_configuration_that_the_controller_accepts_fits_into_a_transaction() {
     let accepted = |length: usize| {
@@ -550,8 +553,8 @@ fn a_configuration_that_the_controller_accepts_fits_into_a_transaction() {
     assert!(!accepted(180_000));
 }
 
-/// During a reassignment, the topic's znode lists the old and new replicas twice: in the
-/// assignment, and in `adding_replicas` or `removing_replicas`.
+/// A reassignment is the worst case for the size of a topic's znode, which then lists each moving
+/// replica twice: in the assignment, and in `adding_replicas` or `removing_replicas`.
 #[test]
 fn a_reassignment_that_the_controller_accepts_fits_into_a_transaction() {
     const PARTITIONS: i32 = 14_000;

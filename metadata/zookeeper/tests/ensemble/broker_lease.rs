@@ -99,7 +99,8 @@ async fn a_newer_lease_replaces_the_znode_and_the_older_one_waits() {
     eventually(newer.renewals().wait_for(Option::is_some)).await.unwrap();
     eventually(renewals.wait_for(Option::is_none)).await.unwrap();
     assert!(!live.has_changed().unwrap(), "there was no moment without the znode");
-    // When the newer lease ends, the older one registers the broker again.
+    // After the newer lease on the same broker id is released, the older lease must recreate the
+    // broker's znode.
     newer.release().await;
     eventually(renewals.wait_for(Option::is_some)).await.unwrap();
     are_live(&mut live, &[7]).await;

@@ -60,8 +60,8 @@ async fn a_commit_whose_response_is_lost_is_applied_once() {
     assert_eq!(leader.value("a").await.as_deref(), Some("2"));
 }
 
-/// Two znodes must show the new format to keep out a controller of an older release: it reads
-/// `/janus` when it starts, and `/janus/offset` when it is elected.
+/// Finalizing a `janus.version` must raise the format version in two znodes, to lock out
+/// controllers of older releases. They check `/janus` at startup, and `/janus/offset` when elected.
 #[tokio::test(flavor = "multi_thread")]
 async fn finalizing_raises_the_format_of_the_tree_permanently() {
     let (leader, epoch, other_client) = leader().await;
@@ -76,7 +76,8 @@ async fn finalizing_raises_the_format_of_the_tree_permanently() {
     }
 }
 
-/// The offset must not restart from 0, because brokers have seen higher offsets.
+/// After `/janus/offset` is deleted, the metadata offset must not restart from 0, because brokers
+/// have seen higher offsets.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_offset_continues_after_its_znode_is_deleted() {
     let (leader, epoch, other_client) = leader().await;
@@ -87,13 +88,14 @@ async fn the_offset_continues_after_its_znode_is_deleted() {
     assert_eq!(leader.value("a").await.as_deref(), Some("2"));
 }
 
-/// Lease renewals must not queue behind the reads. Otherwise the leader would lose its lease,
-/// regain it and reload, in an endless loop.
+/// Session lease renewals must not queue behind the reads of a slow metadata load. Otherwise the
+/// leader would lose its lease, regain it and reload, in an endless loop.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_may_take_longer_than_the_session_timeout() {
     const PARTITIONS: i32 = 6_000;
     const SESSION: Duration = Duration::from_secs(2);
-    // Use a separate server, because the large tree would stay in the shared server's memory.
+    // Use a separate ZooKeeper server, because this test's many znodes would stay in the shared
+    // server's memory.
     let server = Server::start();
     let direct = connect(&server);
     let first = Controller::start(config(&direct, 1)).await;
@@ -118,7 +120,8 @@ async fn a_load_may_take_longer_than_the_session_timeout() {
 async fn a_cancelled_commit_is_settled_before_the_next_load() {
     let (leader, epoch, _) = leader().await;
     for round in 0..20 {
-        // Each round cancels the commit at a different point.
+        // Yield `round` times before aborting the commit, so that each iteration cancels it at a
+        // different point.
         let store = leader.store.clone();
         let commit = tokio::spawn(async move { store.commit(epoch, &[record("a", round)]).await });
         for _ in 0..round {

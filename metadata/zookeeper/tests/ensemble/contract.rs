@@ -10,7 +10,8 @@ use metadata::{ControllerEpoch, ControllerId, MetadataStore};
 use crate::controllers::{Controller, config, connect};
 use crate::server::Server;
 
-/// Deposes leaders in rotation by a kill, a resignation, deleting `/controller`, and a transfer.
+/// The controllers of the contract test. To depose a leader, it cycles through four methods: a
+/// kill, a resignation, deleting `/controller`, and a leadership transfer.
 struct Ensemble {
     controllers: Vec<Controller>,
     deposed: usize,

@@ -59,7 +59,8 @@ pub(crate) fn config(connect: &str, id: i32) -> ZooKeeperConfig {
 }
 
 impl Controller {
-    /// Listens at the endpoint of the configuration, or at a free port, and opens the store.
+    /// Starts a test controller: binds the configured endpoint or a free port, and opens the
+    /// ZooKeeper store.
     pub(crate) async fn start(config: ZooKeeperConfig) -> Self {
         Self::try_start(config).await.unwrap()
     }
@@ -150,7 +151,7 @@ impl Drop for Controller {
     }
 }
 
-/// Retries the bind, because the sockets of a killed controller close asynchronously.
+/// Binds `endpoint`, with retries because the sockets of a killed controller close asynchronously.
 async fn listen(endpoint: &str) -> StdListener {
     let address = if endpoint.is_empty() { "127.0.0.1:0" } else { endpoint };
     eventually(async {

@@ -89,8 +89,9 @@ async fn a_partitioned_leader_steps_down_and_is_fenced() {
     second.sees(|now| now.leader == Some(1)).await;
 
     proxy.pause();
-    // The leader's port stays open, so the standby must wait for the session to expire. The leader
-    // notices the partition only through the expiry of its lease.
+    // The leader is partitioned from ZooKeeper, and notices that only when its session lease
+    // expires. Its port stays open, so the standby cannot fail over early and waits for the session
+    // to expire.
     first.sees(|now| *now == Leadership { epoch, leader: None }).await;
     assert!(!first.store.describe().connected);
     let newer = second.leads(epoch).await;
@@ -134,7 +135,8 @@ async fn an_expired_session_is_replaced_by_a_new_one() {
     assert_eq!(candidates, [Candidate { id: 1, endpoint: alone.config.endpoint.clone() }]);
 }
 
-/// The standby considers the leader dead, although it is still running.
+/// A standby wrongly concludes that the leader's process has exited, and takes over. The old
+/// leader's next commit must be fenced.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_only_seems_dead_is_fenced() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -161,7 +163,8 @@ async fn start_behind_proxy(proxy: &Proxy, server: &Server, direct: &str, id: i3
     Controller::start(config).await
 }
 
-/// The old leader cannot know that it was deposed, so the ensemble must reject its commit.
+/// The old leader has not been notified that it was deposed, so ZooKeeper itself must reject its
+/// commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_has_not_heard_of_its_successor_changes_nothing() {
     let server = Server::shared();
@@ -194,7 +197,7 @@ async fn what_changes_while_it_is_read_is_not_missed() {
     second.sees(|now| now.leader == Some(1)).await;
 
     proxy.pause_responses();
-    // Resigning makes the controller read the election znodes again.
+    // Call `resign` on the standby only to make it read the election znodes again.
     second.store.resign().await;
     eventually(proxy.wait_for_request("/controller_epoch")).await;
     first.other_client().await.delete("/controller", None).await.unwrap();
@@ -226,7 +229,8 @@ async fn an_edited_epoch_deposes_and_epochs_still_rise() {
     for edit in ["77", "3"] {
         let before = alone.store.leadership().borrow().epoch;
         other_client.set_data("/controller_epoch", edit.as_bytes(), None).await.unwrap();
-        // The controller notices the edit when its commit is rejected.
+        // The external edit of `/controller_epoch` must make the next commit fail, which is how the
+        // controller detects the edit.
         alone.store.load().await.unwrap();
         let rejected = alone.store.commit(before, &[record("a", edit)]).await;
         assert!(rejected.is_err(), "{rejected:?}");
@@ -252,7 +256,8 @@ async fn leadership_is_transferred_to_the_requested_controller() {
     let transfer = second.store.transfer_leadership(Some(1)).await;
     assert_eq!(transfer, Err(TransferError::NotLeader));
     eventually(async {
-        // The first controller learns of the second asynchronously.
+        // Wait until the first controller lists the second as a candidate, which happens
+        // asynchronously.
         while first.store.describe().candidates.len() < 2 {
             tokio::task::yield_now().await;
         }
@@ -262,7 +267,7 @@ async fn leadership_is_transferred_to_the_requested_controller() {
         loop {
             match first.store.transfer_leadership(None).await {
                 Ok(()) | Err(TransferError::NotLeader) => break,
-                // The transfer can time out on a slow machine.
+                // Retry if the leadership transfer times out, which can happen on a slow machine.
                 Err(TransferError::NotTaken(2)) => {}
                 other => panic!("{other:?}"),
             }
@@ -338,7 +343,8 @@ async fn a_connection_that_goes_silent_is_replaced_within_the_session() {
     let epoch = alone.leads(ANY).await;
     alone.store.load().await.unwrap();
 
-    // The client library drops a silent connection after two fifths of the session timeout.
+    // Stall the connection. The ZooKeeper client library reconnects after two fifths of the session
+    // timeout, before the session can expire.
     proxy.pause();
     let store = alone.store.clone();
     let committing = tokio::spawn(async move { store.commit(epoch, &[record("a", 1)]).await });

@@ -28,8 +28,8 @@ async fn tree(path: &str, data: &str, options: &CreateOptions<'_>) -> (ZooKeeper
     (config, client)
 }
 
-/// Returns the error with which the ensemble is rejected, and asserts that it is the same at
-/// startup and for a mode switch.
+/// Returns the error for an unusable ensemble, and asserts that controller startup and the check
+/// before a mode switch both report that error.
 async fn rejection(config: &ZooKeeperConfig, client: &Client) -> OpenError {
     let error = check(config).await.unwrap_err();
     assert_eq!(Controller::try_start(config.clone()).await.err().as_ref(), Some(&error));
@@ -126,7 +126,8 @@ async fn ignored_acls_take_effect_with_level_3() {
     assert_eq!(controller.store.conflict(), None);
 }
 
-/// In a switch to ZooKeeper, the leader copies the metadata while other controllers still connect.
+/// During a switch to ZooKeeper, the leader may write SCRAM credentials while a standby is still
+/// connecting. The standby must not reject them as unsupported Kafka metadata.
 #[tokio::test(flavor = "multi_thread")]
 async fn security_metadata_written_while_a_controller_connects_is_accepted() {
     let server = Server::shared();
@@ -257,7 +258,8 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
     let epoch = ours.leads(ANY).await;
     let (_, _, joined) = client.get_and_watch_children("/janus/candidates").await.unwrap();
     proxy.redirect(wrong.port);
-    // Wait for four connections: two that resume the old sessions, and two for new sessions.
+    // Wait for four connections to the wrong ensemble. The controller has two sessions, and first
+    // tries to resume each one, then to replace each one.
     let attempts = async {
         for _ in 0..4 {
             proxy.reconnected().await;

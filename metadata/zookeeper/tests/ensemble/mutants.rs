@@ -4,7 +4,7 @@ use std::process::Command;
 
 use mutants::{ALL, FOUND_WITH_ZOOKEEPER, Mutant};
 
-/// The test that detects the mutant.
+/// Returns the name of the test that must fail when this mutant (a deliberate bug) is enabled.
 fn found_by(mutant: Mutant) -> &'static str {
     match mutant {
         Mutant::IgnoreOwnEpoch => {

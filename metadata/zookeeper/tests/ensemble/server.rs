@@ -128,11 +128,11 @@ pub(crate) struct Proxy {
 
 #[derive(Clone, Default)]
 struct State {
-    /// The port that new connections lead to.
+    /// The port to which the proxy forwards new connections.
     target: u16,
     requests_paused: bool,
     responses_paused: bool,
-    /// Requests are paused when one arrives that contains this text.
+    /// If set, the proxy stops forwarding requests as soon as one contains this text.
     pause_before: Option<&'static str>,
     /// Bandwidth limit for responses, or 0 for no limit.
     response_bytes_per_ms: u64,
@@ -208,7 +208,8 @@ impl Proxy {
         });
     }
 
-    /// Closes all connections and leads new ones to another port, as a changed DNS record would.
+    /// Closes all connections and forwards new ones to another port, to simulate a changed DNS
+    /// record.
     pub(crate) fn redirect(&self, target: u16) {
         self.redirect_new_connections(target);
         self.drop_connections();

@@ -161,7 +161,8 @@ impl Context<'_> {
         let mut tagged: Vec<_> = each.fields.iter().filter(|field| field.tag.is_some()).collect();
         tagged.sort_by_key(|field| field.tag);
         for field in &tagged {
-            // As for other fields, reject a non-default value in a version that lacks the field.
+            // Generate a check that rejects a non-default value of a tagged field in a version that
+            // lacks the field.
             if let Condition::If { no, .. } = self.field_condition(field)
                 && !field.ignorable
             {
@@ -212,7 +213,8 @@ impl Context<'_> {
         (!field.ignorable).then(|| format!("if {value} {{ {} }}", refuse(each, field)))
     }
 
-    /// The type of a field that is a tagged, nullable struct. Such a field marks null with 0 instead of -1.
+    /// Returns the Rust type name if `field` is a tagged, nullable struct. Such a field needs
+    /// special code, because it encodes null as 0 instead of -1.
     fn tagged_nullable_struct(&self, field: &Field) -> Option<String> {
         let Type::Struct(name) = &field.kind else { return None };
         (field.tag.is_some() && self.is_optional(field)).then(|| self.rust_name(name))

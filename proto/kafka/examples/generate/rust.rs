@@ -136,7 +136,8 @@ fn file_text(file: &File) -> String {
     out + &body
 }
 
-/// The struct names that both a response and its request define.
+/// Returns the struct names that a response shares with its request, and that would clash in the
+/// generated module.
 fn clashes(file: &File, message: &Message) -> BTreeSet<String> {
     if message.kind != Kind::Response {
         return BTreeSet::new();
@@ -341,12 +342,14 @@ impl Context<'_> {
         self.range_condition(field.versions)
     }
 
-    /// The version condition under which a field is present, given that the version is flexible.
+    /// Builds the version check for whether a field is present, for generated code that runs only
+    /// in flexible versions.
     pub(crate) fn field_condition_where_flexible(&self, field: &Field) -> Condition {
         condition(field.versions, self.known.intersect(self.message.flexible))
     }
 
-    /// Whether a field is nullable, given that the version has it.
+    /// Builds the version check for whether a field is nullable, for generated code that runs only
+    /// in `versions`.
     pub(crate) fn nullability(&self, field: &Field, versions: Versions) -> Condition {
         condition(field.nullable, versions)
     }

@@ -112,7 +112,8 @@ pub(crate) struct Struct {
     pub(crate) fields: Vec<Field>,
 }
 
-/// A message: its own fields are those of the first struct, nested ones follow.
+/// The schema of one message. The first struct holds its top-level fields, and the nested structs
+/// follow.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) kind: Kind,
@@ -145,7 +146,7 @@ impl Message {
         versions
     }
 
-    /// The first flexible version, or `i16::MAX`.
+    /// The message's first flexible version (KIP-482), or `i16::MAX` if it has none.
     pub(crate) fn flexible_from(&self) -> i16 {
         self.flexible.min
     }
@@ -174,7 +175,8 @@ pub(crate) fn read_folder(folder: &Path) -> Vec<File> {
 
 fn parse(text: &str) -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
-    // The struct that each level of indentation adds fields to.
+    // For each indentation level of the schema file, the index of the struct that receives its
+    // fields.
     let mut open: Vec<usize> = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let depth = (line.len() - line.trim_start().len()) / 2;
@@ -192,7 +194,8 @@ fn parse(text: &str) -> Vec<Message> {
             continue;
         }
         let field = parse_field(&words);
-        // A field of a struct type may be followed by the fields of that struct.
+        // Open a new struct for a struct-typed field, because indented lines after it may define
+        // that struct's fields.
         if let Some(name) = field.kind.struct_name() {
             message.structs.push(Struct { name: name.to_owned(), fields: Vec::new() });
             open.push(message.structs.len() - 1);

@@ -14,17 +14,20 @@ pub(crate) enum Outcome {
     Unwritable(EncodeError),
 }
 
-/// A message's generated code, behind functions that all have the same type.
+/// The schema and the generated codec of one message type, as function pointers, so that tests can
+/// iterate over all message types.
 pub(crate) struct Codec {
     pub(crate) schema: schema::Message,
     /// Decodes a message in one version and encodes it in another. Given `None`, it encodes the
     /// default message.
     pub(crate) recode: fn(Option<&Bytes>, i16, i16) -> Outcome,
-    /// Decodes all the bytes, encodes and decodes the value again, and asserts that both are equal.
+    /// Decodes the bytes completely, re-encodes the value and decodes it again. Asserts that the
+    /// two decoded values are equal.
     pub(crate) read_twice: fn(&Bytes, i16),
     /// Reads bytes and drops the value.
     pub(crate) read: fn(Bytes, i16) -> Result<(), DecodeError>,
-    /// The same message in the crate `kafka-protocol`: the versions it has, and its codec.
+    /// The codec of the third-party crate `kafka-protocol` for this message, and the versions that
+    /// it supports. `None` if that crate lacks the message.
     pub(crate) theirs: Option<Theirs>,
 }
 

@@ -6,7 +6,8 @@ use proptest::prelude::*;
 use crate::codecs::{self, Codec, Theirs};
 use crate::sample::{randomness, sample};
 
-/// Served versions that `kafka-protocol` lacks; the Java oracle alone covers them.
+/// API versions that the broker supports but the crate `kafka-protocol` does not. They are compared
+/// only with Kafka's Java classes.
 const LACKING: &[(&str, i16)] = &[
     ("ListOffsetsRequest", 11),
     ("ListOffsetsResponse", 11),

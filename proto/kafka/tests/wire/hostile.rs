@@ -34,8 +34,8 @@ fn no_part_of_a_message_is_a_message() {
     for randomness in fixed_randomness(3) {
         each_version(|codec, version| {
             let bytes = sample(&codec.schema, version, &randomness).bytes;
-            // Large messages are mostly filler, so truncate at about 1000 positions and the last
-            // 50.
+            // To keep the test fast for large messages, try only about 1000 evenly spaced
+            // truncation points, plus each of the last 50 bytes.
             let step = bytes.len() / 1000 + 1;
             for end in
                 (0..bytes.len()).step_by(step).chain(bytes.len().saturating_sub(50)..bytes.len())
@@ -59,8 +59,8 @@ fn lengths_that_lie_are_found_out() {
                         continue;
                     }
                     let bytes = with_length(&sample.bytes, length, lie);
-                    // A false length that overflows a two-byte field may wrap to a valid one, so
-                    // allow success.
+                    // The bogus length (`lie`) does not fit this two-byte field and may wrap to a
+                    // valid length, so do not require decoding to fail.
                     if length.size == 2 && !length.is_varint && i16::try_from(lie).is_err() {
                         read(codec, version, bytes);
                     } else {

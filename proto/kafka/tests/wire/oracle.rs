@@ -56,7 +56,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::from("="), |text, byte| format!("{text}{byte:02x}"))
 }
 
-/// Asserts that this codec and Kafka's Java classes both decode each case, and re-encode it alike.
+/// Asserts that this codec and Kafka's Java classes get the same result when they decode and
+/// re-encode each case. A case is (codec, source version, target version, input bytes).
 fn compare(cases: &[(&Codec, i16, i16, Option<Bytes>)]) {
     let questions: Vec<_> = cases
         .iter()
@@ -93,7 +94,8 @@ fn java_reads_and_writes_the_same_bytes() {
     compare(&cases);
 }
 
-/// Converting between versions checks the defaults of missing fields, and which are ignorable.
+/// Converts each message between all its versions, to check that this codec and Kafka's Java
+/// classes agree on default values and on which fields are ignorable.
 #[test]
 fn java_carries_values_between_versions_alike() {
     let codecs = codecs::all();
@@ -174,7 +176,8 @@ fn java_reads_our_headers_and_fallback() {
     }
     let answers = ask(&questions);
 
-    // Length, correlation id and body; the header has no tagged fields.
+    // The response to an unsupported ApiVersions version must consist of the length, the
+    // correlation id and the body, with no tagged fields in the header.
     let fallback = unsupported_api_versions(5).unwrap().to_bytes();
     assert_eq!(fallback[..8], [0, 0, 0, fallback.len() as u8 - 4, 0, 0, 0, 5]);
     assert_eq!(hex(&fallback[8..]), answers[0]);

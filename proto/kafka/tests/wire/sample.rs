@@ -27,7 +27,8 @@ pub(crate) struct Sample {
     pub(crate) lengths: Vec<Length>,
 }
 
-/// A length field: its place, its size on the wire, and whether it is a varint.
+/// A length field in an encoded message: its byte offset, its size in bytes, and whether it is a
+/// varint.
 pub(crate) struct Length {
     pub(crate) at: usize,
     pub(crate) size: usize,

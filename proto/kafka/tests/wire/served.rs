@@ -46,7 +46,8 @@ fn api_versions_names_what_is_served() {
 fn api_versions_answers_have_the_old_header() {
     let response = kafka::messages::ApiVersionsResponse::default();
     let frame = encode_response(1, &response, 3).unwrap().to_bytes();
-    // Length, correlation id, no tagged fields, then error, empty array, throttle time, tags.
+    // The expected bytes are the frame length, the correlation id (with no tagged fields in the
+    // header), the error code, an empty array, the throttle time and an empty tag list.
     assert_eq!(frame[..], [0, 0, 0, 12, 0, 0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0]);
     let read = decode_response::<ApiVersionsRequest>(frame.slice(4..), 1, 3).unwrap();
     assert_eq!(read, response);

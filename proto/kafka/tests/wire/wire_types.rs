@@ -81,14 +81,16 @@ fn an_error_says_what_and_where() {
 
 #[test]
 fn a_count_without_elements_allocates_nothing() {
-    // A huge array length, which makes a decoder that trusts it allocate gigabytes.
+    // Declare an array of `i32::MAX` elements without any data. A decoder that trusted this length
+    // would allocate gigabytes.
     let error = MetadataRequest::decode(&mut decoder(&[0x7f, 0xff, 0xff, 0xff]), 0).unwrap_err();
     assert!(matches!(error.reason, DecodeReason::Truncated { remaining: 0, .. }), "{error}");
 }
 
 #[test]
 fn a_frame_of_tiny_values_runs_out_of_its_budget() {
-    // A million empty strings, each 32 bytes in memory.
+    // Encode a million empty strings. Each takes one byte on the wire but 32 in memory, so decoding
+    // must exceed the memory budget.
     let mut bytes = written(|e| e.unsigned_varint((1 << 20) + 1));
     bytes.resize(bytes.len() + (1 << 20), 1);
     let strings = decoder(&bytes).array(true, 0, 1, |d, _| d.string(true));
@@ -97,12 +99,14 @@ fn a_frame_of_tiny_values_runs_out_of_its_budget() {
 
 #[test]
 fn unknown_tagged_fields_are_skipped_and_sizes_checked() {
-    // The bytes below are a null topic list, three booleans, and an unknown two-byte tag 9.
+    // `bytes` below encodes this request (a null topic list and three booleans), followed by an
+    // unknown tagged field 9 of two bytes, which must be skipped.
     let known = MetadataRequest { topics: None, ..Default::default() };
     let bytes = [0, 1, 0, 0, 1, 9, 2, 7, 7];
     assert_eq!(MetadataRequest::decode(&mut decoder(&bytes), 9), Ok(known));
 
-    // Fetch v12 ends with tagged field 0, a one-letter cluster id. Declare its size as three bytes.
+    // Append tagged field 0 (the cluster id) to a Fetch v12 request, with a declared size of three
+    // bytes but a two-byte value. Decoding must fail.
     let mut e = Encoder::new();
     FetchRequest::default().encode(&mut e, 12).unwrap();
     let mut bytes = e.finish().to_bytes().to_vec();
@@ -135,7 +139,8 @@ fn a_version_says_what_it_cannot_carry() {
     let long = FetchRequest { rack_id: Str::from("x".repeat(40_000)), ..Default::default() };
     assert_eq!(encode(&|e| long.encode(e, 11)), "length 40000 is too large to be sent");
     assert_eq!(encode(&|e| long.encode(e, 3)), "unsupported version 3 of FetchRequest");
-    // The rack is ignorable: version 10 drops it.
+    // Encoding succeeds in version 10, which lacks the ignorable `rack_id` field and so omits the
+    // oversized value.
     assert_eq!(long.encode(&mut Encoder::new(), 10), Ok(()));
 }
 

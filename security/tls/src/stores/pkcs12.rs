@@ -28,8 +28,9 @@ pub(super) fn identity(bytes: &[u8], password: &str) -> Result<Identity, Problem
     })
 }
 
-/// Reads the trusted certificates of a store. As in Java, the issuers in a key's chain are not
-/// trusted. In a store without keys all certificates are, because OpenSSL marks none as trusted.
+/// Reads the trusted certificates of a PKCS#12 store. As in Java, the issuers in a private key's
+/// chain are not trusted. If the store has no keys, every certificate is trusted, because OpenSSL
+/// does not mark certificates as trusted.
 pub(super) fn certificates(bytes: &[u8], password: Option<&str>) -> Result<Certificates, Problem> {
     let store = match password {
         Some(password) => Pkcs12Archive::from_pkcs12(bytes, password),
@@ -44,8 +45,8 @@ pub(super) fn certificates(bytes: &[u8], password: Option<&str>) -> Result<Certi
     Ok(trusted.map(|bag| bag.cert.as_der().to_vec().into()).collect())
 }
 
-/// Decrypts a PKCS#8 key that uses a scheme of PKCS#12, such as PBE-SHA1-3DES. The library offers
-/// these only for keys in a store.
+/// Decrypts a PKCS#8 key that uses a PKCS#12 encryption scheme, such as PBE-SHA1-3DES. The key is
+/// first wrapped in a PKCS#12 store, because the library supports these schemes only there.
 pub(super) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, Problem> {
     let store = store_with(key).map_err(|_| Problem::Corrupt)?;
     let store = Pkcs12Archive::from_pkcs12(&store, password).map_err(|error| match error {

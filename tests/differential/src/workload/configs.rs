@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use super::Workload;
 use crate::session::Step;
 
-/// Topic configs with valid and invalid values. None makes a broker remove records in the
-/// background.
+/// Topic configs, each with valid and invalid values to try. None of these values makes a broker
+/// delete records in the background.
 const CONFIGS: [(&str, &[&str]); 9] = [
     ("cleanup.policy", &["compact", "delete", "compact,delete", "", "never"]),
     ("compression.type", &["gzip", "zstd", "uncompressed", "producer", "GZIP"]),
@@ -57,11 +57,12 @@ impl Workload<'_> {
         json!({"Name": name, "Value": self.mostly(Some(value), &[None])})
     }
 
-    /// A topic, or sometimes a broker or an unknown type with a topic's name.
+    /// Builds a config resource for a request. It is usually a topic; occasionally the type is
+    /// broker or unknown, with the topic's name.
     fn resource(&mut self, field: &str, value: Value) -> Value {
         let name = self.topic();
-        // Never use an empty broker name: it sets the cluster default, which would affect later
-        // seeds.
+        // Keep the resource type as topic (2) if the name is empty. An empty broker name would set
+        // the cluster-wide default, which would affect later test cases.
         let kind = if name.is_empty() { 2 } else { self.mostly(2, &[0, 4]) };
         json!({"ResourceType": kind, "ResourceName": name, field: value})
     }

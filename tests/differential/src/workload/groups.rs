@@ -1,7 +1,9 @@
-//! Group membership in the classic protocol and in KIP-848's, and migration between them.
+//! Generates group membership requests for the classic protocol, the KIP-848 protocol, and
+//! migration between them.
 //!
-//! Kafka chooses among members by the hash of random ids. To leave it no choice, a group has at
-//! most two members, which share a topic only under the range assignor.
+//! Kafka breaks assignment ties by the hash of random member ids. To keep assignments
+//! deterministic, a group has at most two members, which share a topic only under the range
+//! assignor.
 
 use anyhow::Result;
 use kafka::Encoder;
@@ -19,7 +21,7 @@ pub(super) struct Group {
     instance_ids: [Option<String>; 2],
     members: [Option<Member>; 2],
     leader: usize,
-    /// Topics have changed since the last ConsumerGroupHeartbeat.
+    /// Whether topics have changed since the group's last ConsumerGroupHeartbeat.
     pub(super) has_stale_topics: bool,
 }
 
@@ -65,8 +67,9 @@ impl Workload<'_> {
         }
     }
 
-    /// Creates the group with an offset commit. A group that Kafka creates for a join appears late,
-    /// and even if the join fails.
+    /// Creates the group by committing an offset. Letting JoinGroup create it would not be
+    /// reproducible: Kafka then makes the group visible only after a delay, and does so even if the
+    /// join fails.
     pub(super) fn create_group(&mut self) -> Result<()> {
         let topic = json!({"Name": self.name("a"), "Partitions": [{"PartitionIndex": 1}]});
         self.call_in(
@@ -89,7 +92,8 @@ impl Workload<'_> {
         self.create_group()
     }
 
-    /// The identity under which offsets are committed: a member's, or an admin client's.
+    /// Returns the group and member fields for an offset commit: randomly those of a group member,
+    /// or those of an admin client (generation -1).
     pub(super) fn committer(&mut self) -> Value {
         let slot = self.pick(&[0, 1]);
         if self.chance(if self.group.members[slot].is_some() { 85 } else { 10 }) {
@@ -149,10 +153,10 @@ impl Workload<'_> {
             3 => body["ProtocolType"] = json!(""),
             4 if other_is_classic => body["ProtocolType"] = json!("connect"),
             5 if other_is_classic => body["Protocols"][0]["Name"] = json!("sticky"),
-            // Send an unknown member id only to classic groups: a KIP-848 group would add a third
-            // member.
+            // Send an unknown member id only if the group is purely classic. A KIP-848 group would
+            // accept it as a third member, and the test allows only two.
             6 | 7 if self.group.classic_percent == 100 => body["MemberId"] = json!(CHOSEN_MEMBER),
-            // A static member restarts.
+            // Simulate the restart of a static member, which rejoins with an empty member id.
             8..20 if body["GroupInstanceId"].is_string() => body["MemberId"] = json!(""),
             _ => {}
         }

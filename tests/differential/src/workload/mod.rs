@@ -1,8 +1,9 @@
-//! Generates an episode: the random requests of one seed, which has its own topics, group and
-//! producers.
+//! Generates one test case (an episode): the random requests of one seed, with its own topics,
+//! group and producers.
 //!
-//! The generator follows the responses as a client would, so most requests are valid and reach deep
-//! states. Each field is replaced by an invalid or unusual value with a small probability.
+//! The generator follows the responses as a client would, so most requests are valid and reach
+//! states that take many steps. Each field is replaced by an invalid or unusual value with a small
+//! probability.
 
 mod configs;
 mod groups;
@@ -72,7 +73,8 @@ pub(crate) fn record(session: &mut Session, seed: u64) -> Result<Episode> {
         producers: Default::default(),
     };
     match workload.run() {
-        // After some invalid requests, Kafka never responds or never completes a transaction.
+        // End this test case early on an I/O error such as a timeout. After some invalid requests,
+        // Kafka never responds or never completes a transaction.
         Err(error) if error.is::<std::io::Error>() => {
             eprintln!("seed {seed} ends early: {error:#}")
         }
@@ -156,7 +158,8 @@ impl Workload<'_> {
         if self.chance(ODD_PERCENT) { self.pick(odd) } else { usual }
     }
 
-    /// The elements of an array in a request: usually one, and possibly duplicates.
+    /// Builds a request array by calling `element` up to three times, usually once. The array may
+    /// contain duplicates.
     fn several(&mut self, mut element: impl FnMut(&mut Self) -> Value) -> Vec<Value> {
         let count = self.pick(&[1, 1, 1, 2]);
         (0..self.mostly(count, &[0, 3])).map(|_| element(self)).collect()

@@ -101,8 +101,8 @@ impl Workload<'_> {
         }
         body["TransactionTimeoutMs"] = json!(self.mostly(NEVER_MS, &[0, -1, NEVER_MS + 1]));
         if kind != Kind::Idempotent && body["ProducerId"] != -1 {
-            // Use the current epoch during a transaction: with a stale one, only Kafka would abort
-            // it.
+            // If a transaction is open, send its current producer epoch. With a stale epoch, Kafka
+            // would abort the transaction and Janus would not.
             let ids = json!({"TransactionalIds": [body["TransactionalId"]]});
             let described = &self.call("DescribeTransactions", ids)?["TransactionStates"][0];
             if described["TransactionState"] == "Ongoing" {

@@ -38,8 +38,8 @@ impl Workload<'_> {
             Some(session) if self.chance(40) => session,
             _ => (json!(0), self.pick(&[-1, -1, 0]), 4 + self.below(15) as i16),
         };
-        // Avoid empty fetch sessions: Janus neither opens one nor closes one that loses its last
-        // partition.
+        // Do not open a fetch session without partitions. Janus differs from Kafka here: it does
+        // not open such a session, and does not close a session whose last partition is removed.
         let epoch =
             if topics.is_empty() && epoch == 0 { -1 } else { self.mostly(epoch, &[-1, 77]) };
         let mut body = json!({

@@ -49,8 +49,8 @@ impl Workload<'_> {
         self.pick(&[&[1][..], &[1], &[1], &[], &[1, 1], &[7], &[-1]])
     }
 
-    /// A topic name to create or delete, sometimes invalid. `d.e` and `d_e` collide in metric
-    /// names.
+    /// Returns a topic name to create or delete, which is sometimes invalid. The candidates include
+    /// `d.e` and `d_e`, which Kafka treats as colliding because their metric names are equal.
     fn expendable_topic(&mut self) -> String {
         let suffix = self.pick(&["b", "c", "c", "d.e", "d_e"]);
         let invalid =
@@ -74,7 +74,8 @@ impl Workload<'_> {
             }
             topic
         });
-        // Keep colliding topic names out of one request, where Kafka overlooks the collision.
+        // Do not put `d.e` and `d_e` in the same request, because Kafka detects that name collision
+        // only across requests.
         if topics.iter().any(|it| it["Name"] == self.name("d.e")) {
             topics.retain(|it| it["Name"] != self.name("d_e"));
         }
@@ -131,7 +132,8 @@ impl Workload<'_> {
         let target = self.target();
         let cursor = json!({"TopicName": target.name, "PartitionIndex": target.index});
         let mut topics = self.several(|w| json!({"Name": w.topic()}));
-        // Send only one topic if a name is empty, because Kafka would fail all of them.
+        // If a topic name is empty, send only one topic, because Kafka would fail every topic in
+        // the request.
         if topics.iter().any(|it| it["Name"] == "") {
             topics.truncate(1);
         }

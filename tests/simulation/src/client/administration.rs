@@ -79,8 +79,8 @@ impl Client {
             it.evidence.borrow_mut().asks_to_delete(name, before);
             let answer = it.wire.ask_any(&request, 6).await;
             match &answer {
-                // Use the ids in the response, because the topic may have been recreated since the
-                // lookup.
+                // Record the deleted topic ids from the response, not `before`: the topic may have
+                // been recreated since that id was looked up.
                 Ok(answer) => {
                     let deleted = answer.responses.iter().map(|topic| topic.topic_id);
                     it.evidence.borrow_mut().deleted.extend(deleted);

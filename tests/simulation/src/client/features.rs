@@ -58,8 +58,8 @@ impl Client {
         false
     }
 
-    /// Reports a violation if `api` succeeded although its feature level cannot have been
-    /// finalized.
+    /// Call this after `api` has succeeded. Reports a violation if the scenario never finalizes the
+    /// `janus.version` that the API requires.
     pub(super) fn check_gate(&self, api: &str) {
         let may_be_finalized = self.history.operations().any(|it| *it == Operation::Finalize);
         if self.history.level.is_some_and(|it| it < TRANSACTIONS) && !may_be_finalized {

@@ -10,8 +10,8 @@ use crate::history::Partition;
 use crate::judge::now;
 use crate::kernel::{MILLISECOND, Time};
 
-/// How long a deposed group coordinator may keep responding: one second after its followers' last
-/// fetch, plus their failover time.
+/// How long a deposed group coordinator may keep responding to clients: one second after its
+/// followers' last fetch, plus the time that a failover takes.
 const REPLACED_MAX: Time = 1_500 * MILLISECOND;
 
 impl Client {
@@ -92,8 +92,8 @@ impl Client {
         }
     }
 
-    /// Whether a network partition keeps metadata from a broker that may still act as a
-    /// coordinator.
+    /// Whether `broker` may have missed a topic deletion: it is cut off by a network partition, but
+    /// may still be acting as a group coordinator.
     fn may_miss_deletions(&self, broker: i32) -> bool {
         let image = self.metadata.image();
         let Some(topic) = image.topics.get("__consumer_offsets") else { return false };
@@ -105,8 +105,8 @@ impl Client {
             })
     }
 
-    /// Returns the response. After an error the coordinator is looked up again, because it may have
-    /// moved.
+    /// Passes a coordinator's response through. On an error, clears the cached coordinator of
+    /// `group`, because it may have moved.
     fn heed_coordinator<T>(
         &mut self,
         group: &str,

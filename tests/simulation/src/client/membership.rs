@@ -100,8 +100,8 @@ impl Client {
     /// Reports a violation if the member was evicted within a session timeout of its last
     /// heartbeat.
     fn check_eviction(&self, group: &str, membership: &Membership) {
-        // Skip the check after data loss: the coordinator may have loaded a stale or new offsets
-        // topic.
+        // Skip the eviction check after data loss, because the coordinator may have loaded an
+        // outdated or recreated `__consumer_offsets` topic that lacks this member.
         if self.evidence.borrow().is_repairing_loss() {
             return;
         }
@@ -123,7 +123,8 @@ impl Client {
         let request = JoinGroupRequest {
             group_id: group.into(),
             session_timeout_ms: SESSION_MS as i32,
-            // As in real clients, rejoining may take longer than sending a heartbeat.
+            // Allow a full session timeout for a rebalance, because rejoining can take longer than
+            // a heartbeat.
             rebalance_timeout_ms: SESSION_MS as i32,
             member_id: membership.id.clone(),
             protocol_type: "consumer".into(),
@@ -133,7 +134,8 @@ impl Client {
         let joined = self.wire.ask(coordinator, &request, 3).await?;
         accept(joined.error_code)?;
         (membership.id, membership.generation) = (joined.member_id.clone(), joined.generation_id);
-        // Only the group leader receives the member list.
+        // Build a dummy assignment for each member. The member list is empty unless this client is
+        // the group leader.
         let assignments = joined.members.iter().map(|member| SyncGroupRequestAssignment {
             member_id: member.member_id.clone(),
             assignment: Bytes::from_static(b"-"),

@@ -228,7 +228,7 @@ fn is_final(failure: &Failure) -> bool {
     })
 }
 
-/// Whether a network partition drops packets on their way to a broker.
+/// Whether a simulated network partition drops any packets that are sent to `broker`.
 fn is_cut_off(broker: i32) -> bool {
     let cuts = kernel(|it| it.network.cuts.iter().any(|(_, to)| id_of(*to) == broker));
     cuts == Some(true)
