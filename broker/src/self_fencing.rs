@@ -1,8 +1,9 @@
-//! Detects that this broker may have lost the leadership that its metadata shows
-//! (`janus.self.fencing`).
+//! Detects that this broker may have been replaced as leader although its metadata still shows it
+//! as leader (`janus.self.fencing`).
 //!
-//! A valid lease (recent contact with the controller) rules that out. Without one, clients are sent
-//! to other brokers once the replicas that could have become leader stop fetching from this one.
+//! The broker cannot have been replaced while it has a valid lease (recent contact with the
+//! controller). After the lease expires, it sends clients to other brokers once the replicas that
+//! could have become leader stop fetching from it.
 
 use std::sync::Arc;
 
@@ -39,7 +40,8 @@ impl SelfFencing {
         }
     }
 
-    /// Whether the lease has expired, so that the controller may have elected other leaders.
+    /// Whether this broker's lease from the controller has expired, so that the controller may have
+    /// elected new leaders for its partitions.
     pub fn may_have_been_replaced(&self) -> bool {
         self.is_enabled
             && !self.membership.has_active_lease()
@@ -52,11 +54,12 @@ impl SelfFencing {
         has_lost_followers(partition, self.me, &[], |id| self.fetches(id))
     }
 
-    /// Whether another broker may be the coordinator for a partition of an internal topic that this
-    /// one leads.
+    /// Whether this broker may have been replaced as the coordinator for `partition`, an internal
+    /// topic partition that it leads according to its metadata.
     ///
-    /// Eligible leader replicas (ELR) count as possible successors too, because a coordinator
-    /// answers heartbeats without a replicated write, which would reveal that it was replaced.
+    /// Eligible leader replicas (ELR) count as possible successors, in addition to the ISR. The
+    /// check is stricter because a coordinator responds to heartbeats without a replicated write,
+    /// so no failed write would reveal that it was replaced.
     pub fn is_stale_coordinator(&self, partition: &Partition) -> bool {
         let since_ms = monotonic_ms() - 2 * self.silence_max_ms;
         let follows = |id| self.fetches(id) && self.contacts.keeps_fetching(id, since_ms);

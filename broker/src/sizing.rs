@@ -3,8 +3,8 @@
 
 use config::{Setting, Settings, setting};
 
-/// (memory setting, divisor): the setting's default is capped at the process's memory limit divided
-/// by the divisor. From a limit of 2 GiB, no default is reduced.
+/// Pairs of (memory setting, divisor). Each setting's default is capped at the process's memory
+/// limit divided by the divisor. With a limit of 2 GiB or more, no default is reduced.
 const MEMORY_SHARES: [(Setting<i64>, u64); 5] = [
     (setting!("queued.max.request.bytes"), 8),
     (setting!("janus.queued.max.response.bytes"), 8),
@@ -31,7 +31,8 @@ impl Resources {
         Self { cores, memory_bytes: procinfo::memory_limit_bytes() }
     }
 
-    /// Scales the default thread counts and memory limits to these resources. Explicit values stay.
+    /// Scales the default thread counts and memory limits to these resources. Explicitly configured
+    /// values are not changed.
     pub fn adapt_defaults(self, settings: &mut Settings) {
         settings.set_default(setting!("num.network.threads"), self.cores);
         settings.set_default(setting!("num.io.threads"), (2 * self.cores).max(8));

@@ -15,7 +15,8 @@ pub struct Throttle(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// When the longest throttle time ends, or 0 if the connection was never muted.
+    /// The time in milliseconds until which the connection is muted by any quota, or 0 if it was
+    /// never muted.
     until_ms: AtomicI64,
     violations: Mutex<BTreeMap<QuotaKey, Violation>>,
 }

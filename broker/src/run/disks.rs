@@ -1,5 +1,5 @@
-//! Starts the tasks that watch the log directories, and turns their health into the state that the
-//! broker requests from the controller.
+//! Starts the tasks that monitor the log directories. Their health determines the state that the
+//! broker requests in its heartbeats, for example to stay fenced after a disk failure.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ pub(super) async fn run(replicas: Arc<Replicas>, membership: Membership) {
     let monitor = SpaceMonitor { replicas: replicas.clone(), membership: membership.clone() };
     monitor.start().await;
     tokio::spawn(monitor.run());
-    // Stay fenced until the controller knows the offline replicas, or it could elect one.
+    // Report the offline replicas before asking to be unfenced. Otherwise the controller could
+    // elect an offline replica as leader.
     let mut reporter = StateReporter::new(&replicas, membership.clone());
     reporter.catch_up().await;
     tokio::spawn(reporter.run());

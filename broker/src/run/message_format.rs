@@ -20,7 +20,8 @@ pub(super) fn check(log_dir: &Path) -> Result<(), RunError> {
         })
         .collect();
     names.sort_unstable();
-    // An unreadable log is reported when it is opened, and does not stop the others.
+    // Skip a log that cannot be read, and keep checking the remaining logs. Its error is reported
+    // later, when the broker opens it.
     let find = |name: String| find_legacy_segment(&log_dir.join(name)).ok().flatten();
     let found: Vec<_> = blocking::on_threads(THREADS, names, find).into_iter().flatten().collect();
     let Some(LegacySegment { path, magic }) = found.first() else { return Ok(()) };

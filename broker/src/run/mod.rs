@@ -49,7 +49,8 @@ pub enum RunError {
     Configuration(String),
     #[error("{0}")]
     Failed(String),
-    /// A log directory has failed. A new process can continue without those in `offline`.
+    /// A log directory has failed. `offline` lists all failed directories, so that a restarted
+    /// broker can run without them.
     #[error("{reason}")]
     DirectoryFailed { offline: Vec<PathBuf>, reason: String },
 }
@@ -62,7 +63,8 @@ fn failed(error: impl std::fmt::Display) -> RunError {
     RunError::Failed(error.to_string())
 }
 
-/// Runs until `stop` resolves, without the log directories in `offline`.
+/// Runs the broker until `stop` resolves. `offline` lists log directories that have failed and must
+/// not be used.
 pub async fn run(
     config: Server,
     build: Build,
@@ -162,8 +164,8 @@ async fn disk_failed(broker: &Broker, path: Option<&Path>, reason: String) -> Ru
     };
     let mut offline = directories.offline();
     offline.extend((!health.has_failed(at)).then(|| directories[at].path.clone()));
-    // Get fenced before restarting. The restart is too quick for the controller to notice, so it
-    // would reject the new registration until the old broker session had expired.
+    // Make the controller fence this broker before it restarts. Otherwise the controller would miss
+    // the quick restart, and reject the new registration until the old broker session expired.
     health.abort(&directories[at].path, &reason);
     let mut images = broker.membership.images.changes();
     let is_fenced = || broker.image().brokers.get(&broker.options.id).is_none_or(|it| it.fenced);
@@ -199,8 +201,8 @@ async fn close(broker: &Broker) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Resolves at SIGTERM or SIGINT. From this call on, these no longer end the process at once. Must
-/// be called inside a tokio runtime.
+/// Returns a future that resolves on SIGTERM or SIGINT. After this call, these signals do not
+/// terminate the process by default. Must be called inside a tokio runtime.
 pub fn stop_signal() -> Result<impl Future<Output = ()>, RunError> {
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;

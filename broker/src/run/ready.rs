@@ -1,10 +1,11 @@
-//! Logs that the broker is ready, in the words that Testcontainers and start scripts wait for.
+//! Logs that the broker is ready, using the Kafka log messages that Testcontainers and start
+//! scripts wait for.
 
 use std::sync::Arc;
 
 use crate::broker::Broker;
 
-/// Returns once this process is unfenced in the image that its request handlers use.
+/// Logs the "started" messages once the broker's own metadata image shows it as unfenced.
 pub(super) async fn log_when_unfenced(broker: Arc<Broker>) {
     let id = broker.options.id;
     let mut images = broker.membership.images.changes();
@@ -27,7 +28,8 @@ pub(super) async fn log_when_unfenced(broker: Arc<Broker>) {
     {
         tracing::warn!("{warning}");
     }
-    // These lines mimic Kafka's: the first and last in KRaft mode, the second before Kafka 4.0.
+    // Log the same startup messages as Kafka, for tools that wait for them. The first and third are
+    // from KRaft mode, and the second is from releases before Kafka 4.0.
     tracing::info!("broker {id} is unfenced. Transitioning from RECOVERY to RUNNING");
     tracing::info!("[KafkaServer id={id}] started");
     tracing::info!("Kafka Server started (Janus broker {id})");

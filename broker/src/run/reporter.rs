@@ -104,8 +104,8 @@ async fn read(
     checkpoint: &MetadataCheckpoint,
 ) -> Result<(LogReport, Option<Published>), Status> {
     let (broker_epoch, image) = (broker.membership.epoch(), broker.image());
-    // Flush the metadata checkpoint first. After a metadata recovery, that renames the pre-recovery
-    // checkpoint to the file that is read below.
+    // Flush the metadata checkpoint first. The first flush after a recovery of lost metadata
+    // renames the old checkpoint to the file that `MetadataCheckpoint::superseded` reads.
     checkpoint.flush(&broker.membership.images).await;
     let replicas = broker.replicas.clone();
     let read = blocking::run(move || {
@@ -122,8 +122,9 @@ async fn read(
     read.await.map_err(internal)?
 }
 
-/// A recovery from older metadata can bring back deleted topics. This marks their empty logs as
-/// offline in `report`, because electing one would reuse the topic's offsets.
+/// Marks the empty logs of deleted topics as offline in `report`. Recovering from an outdated copy
+/// of the metadata can bring a deleted topic back, and electing an empty log as its leader would
+/// reuse offsets.
 fn mark_deleted_logs(image: &ClusterImage, superseded: &ClusterImage, report: &mut LogReport) {
     let deleted = deletion_proof::deleted_topics(superseded);
     for (id, partition) in image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id)) {

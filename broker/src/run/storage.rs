@@ -60,8 +60,9 @@ impl Storage {
         Ok(Self { locks, directories, offline, cluster_id, previous_epoch })
     }
 
-    /// Takes a log directory offline if its path no longer leads to the directory that was opened.
-    /// Resolves if the process cannot continue without it.
+    /// Periodically checks whether a log directory was replaced on disk since it was opened, and
+    /// takes such a directory offline. Resolves with an error if the broker cannot continue without
+    /// that directory.
     pub(super) fn replaced(
         &self,
         health: Arc<DiskHealth>,
@@ -86,8 +87,8 @@ impl Storage {
     }
 }
 
-/// Reads the metadata checkpoint, or without one the logs' topic ids. Either is used to check that
-/// the controllers' metadata belongs to this broker's data.
+/// Reads the broker's on-disk copy of the cluster metadata or, if there is none, the topic ids of
+/// its logs. The result is used to check that the controllers' metadata matches this broker's data.
 pub(super) fn stored_metadata(directories: &[LogDirectory]) -> (MetadataCheckpoint, Received) {
     let paths: Vec<PathBuf> = directories.iter().map(|it| it.path.clone()).collect();
     let (checkpoint, stored) = MetadataCheckpoint::open(&paths);

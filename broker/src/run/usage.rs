@@ -10,8 +10,9 @@ use crate::broker::Broker;
 use crate::control::SessionOptions;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of log sizes in one report, so that it fits into a gRPC message. The other
-/// partitions are reported once these have moved.
+/// The maximum number of log sizes in one disk usage report, so that it fits into a gRPC message.
+/// The remaining partitions are included in later reports, after the reported ones have been
+/// reassigned.
 const SIZES_MAX: usize = 50_000;
 
 /// Sends a disk usage report whenever the controller asks. The controller repeats its request in
@@ -20,8 +21,8 @@ pub(super) async fn report(broker: Arc<Broker>, session: SessionOptions) {
     let mut requests = session.usage_requests.subscribe();
     while requests.changed().await.is_ok() {
         let (request, measured) = (*requests.borrow_and_update(), broker.clone());
-        // Do not report if self-healing is off here: this broker would not throttle the new
-        // replicas.
+        // Send no report if self-healing (automatic reassignment of a lost broker's replicas) is
+        // disabled on this broker, because it would not throttle the resulting replication.
         if !broker.replicas.throttles().is_healing_enabled() {
             continue;
         }

@@ -1,10 +1,10 @@
 //! Serves one client connection in one task: reads requests, dispatches them, and writes the
 //! responses in request order.
 //!
-//! A client's request stays unread until its handler can start, so the session, the ACLs and the
-//! quotas that apply to it are those at its execution. Only consecutive Produce requests overlap:
-//! each appends at once and then waits for replication. Requests of other brokers are dispatched as
-//! they arrive. All responses that are ready are sent in one vectored write.
+//! A client's request is not read until its handler can start, so it sees the SASL session, ACLs
+//! and quotas that are current when it executes. Only consecutive Produce requests overlap: each
+//! appends at once and then waits for replication. Requests of other brokers are dispatched as they
+//! arrive. All responses that are ready are sent in one vectored write.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -33,7 +33,8 @@ use crate::limits::{
 use crate::memory::Reservation;
 use crate::metrics::Arrival;
 
-/// How often a connection that is not being read checks for a closed socket and changed quotas.
+/// How often to check for a closed socket and changed quotas while reading from the connection is
+/// paused.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request whose response has not been queued for sending yet.
@@ -48,15 +49,17 @@ struct PendingRequest {
 pub(super) struct Connection {
     stream: Stream,
     session: Session,
-    /// Enforces the handshake timeout and the limit on pending handshakes until the first login has
-    /// succeeded. On a plaintext listener, it lasts until the first request.
+    /// Enforces the handshake timeout and the limit on pending handshakes. `None` after the first
+    /// successful login or, on a plaintext listener, after the first request.
     handshake: Option<Handshake>,
-    /// The end of the quota throttle time, as of the last dispatch.
+    /// When the connection's quota throttling ends, or `None` if it is not throttled. Refreshed
+    /// whenever requests are dispatched.
     muted_until: Option<Instant>,
     review_at: Option<Instant>,
     /// Whether the client has used acks=0, and so may disconnect before its requests are read.
     skips_responses: bool,
-    /// Bytes that TLS has taken from `unsent` and may still buffer. They count as unsent.
+    /// The number of response bytes that were passed to the TLS layer but may not have reached the
+    /// socket. They are counted as unsent.
     unflushed_bytes: usize,
     broker: Arc<Broker>,
     caller: Arc<Caller>,
@@ -276,7 +279,8 @@ impl Connection {
         self.frames.api_key() == Some(ApiKey::Produce as i16)
     }
 
-    /// Whether the next request has begun to arrive, and waits for the earlier ones.
+    /// Whether the next request has started to arrive but cannot be handled until earlier requests
+    /// complete.
     fn is_next_queued(&self) -> bool {
         self.frames.api_key().is_some() && !self.can_start_next()
     }
@@ -293,8 +297,9 @@ impl Connection {
         self.muted_until = self.caller.muted_until();
         // The end of a throttle time counts as activity for the idle timeout.
         let mut dispatched = was_muted && self.muted_until.is_none();
-        // Poll a waiting reservation even while no request can be accepted. It may have been
-        // granted, and would then withhold memory from other connections unnoticed.
+        // Keep polling a pending memory reservation even while no request can be accepted.
+        // Otherwise memory that was already granted would stay unused and unavailable to other
+        // connections.
         while (self.accepts_requests() && self.can_start_next()) || self.reservation.is_waiting() {
             let Some(length) = self.frames.announced().map_err(invalid)? else { break };
             if !self.session.permits_frame(length) {
@@ -302,8 +307,9 @@ impl Connection {
                     .report(format_args!("it announced {length} bytes before it had logged in"));
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
-            // Other brokers are exempt from the memory limit, because client requests wait for
-            // replication. Login frames have their own limit.
+            // Exempt requests from other brokers from the memory limit: client requests hold memory
+            // until replication completes, so blocking replication could deadlock. Login frames are
+            // exempt because they have a separate size limit.
             let memory = &self.broker.memory;
             let is_exempt = self.caller.broker().is_some() || !self.session.is_open();
             if !is_exempt && self.reservation.poll(memory, length, context).is_pending() {
@@ -373,9 +379,10 @@ impl Connection {
         }
     }
 
-    /// Ready when the connection has been idle for `connections.max.idle.ms`. A request may take
-    /// longer than that to complete, but the client may not take longer to read a response. Fails
-    /// if a request arrives too slowly while other requests wait for the memory that it holds.
+    /// Resolves when the connection has been idle for `connections.max.idle.ms`. Time spent
+    /// handling a request does not count as idle, but time spent waiting for the client to read a
+    /// response does. Fails if a request arrives too slowly while other requests wait for its
+    /// memory.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             self.review_at = (self.muted_until.is_some() || self.is_next_queued())

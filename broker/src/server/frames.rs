@@ -4,8 +4,9 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::limits::{READ_BYTES_MAX, READ_BYTES_MIN, SHARED_FRAME_BYTES};
 
-/// After a frame of this size, the next one is also read straight into its own buffer. For smaller
-/// frames, a system call each would cost more than copying them out of a shared buffer.
+/// After a frame of at least this size, the next frame is read directly into a buffer of its own.
+/// Smaller frames are copied out of a shared buffer, which is cheaper than one system call per
+/// frame.
 const DIRECT_FRAME_BYTES: usize = 64 << 10;
 /// How far to read past the end of a large request, to get the next one's length and API key.
 const LOOKAHEAD_BYTES: usize = 6;
@@ -56,8 +57,8 @@ impl Frames {
         }
     }
 
-    /// Adapts the size of the next read to the last one, so that it grows while data keeps
-    /// arriving.
+    /// Records that a read returned `bytes`, and adjusts the read size: larger after a full read,
+    /// smaller after a mostly empty one.
     pub(super) fn filled(&mut self, bytes: usize) {
         if bytes >= self.read_bytes {
             self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);
@@ -102,7 +103,7 @@ impl Frames {
                 return None;
             }
             let whole = frame.split_to(*length).freeze();
-            // The last read may have included the start of the next frame.
+            // Keep any bytes after this frame, because they are the start of the next frame.
             self.buffer = BytesMut::from(&frame[..]);
             self.large = None;
             return Some(whole);

@@ -51,8 +51,8 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
     let protocol =
         broker.network.config().listeners.get(&*name).map(|it| it.listener.security_protocol);
     let mut handshakes = match protocol {
-        // Plaintext has no handshake to time out. A connection that sends nothing is evicted only
-        // at a connection limit.
+        // Set no handshake timeout or limit on a plaintext listener, which has no handshake. A
+        // silent connection is evicted only when a connection limit is reached.
         Some(SecurityProtocol::Plaintext) => Handshakes::new(usize::MAX, Duration::MAX),
         _ => Handshakes::new(PENDING_HANDSHAKES, timeout),
     };
@@ -66,8 +66,8 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Usually the process is out of file descriptors. Retry when some may have been
-                // freed.
+                // `accept` usually fails because the process is out of file descriptors. Back off
+                // and retry, because some may be freed meanwhile.
                 metrics
                     .log
                     .warn(format_args!("cannot accept a connection on listener {name}: {error}"));

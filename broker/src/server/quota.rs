@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::network::NetworkConfig;
 
-/// A rate limit allows a burst of this duration's worth of connections. This is also the longest
-/// delay for an IP address.
+/// The burst window of the connection rate limits: up to rate × `WINDOW` connections are accepted
+/// without delay. It is also the longest delay that a per-IP rate limit imposes.
 const WINDOW: Duration = Duration::from_secs(1);
 /// How often a listener at its limit tries to evict a connection that has sent no request.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
@@ -43,8 +43,8 @@ pub(super) struct ConnectionQuota {
 #[derive(Default)]
 struct State {
     counts: BTreeMap<Subject, usize>,
-    /// The state of each connection rate limiter: the time by which the connections accepted so far
-    /// are paid off. Each new connection advances it by 1 / rate.
+    /// For each connection rate limit, the time at which all connections accepted so far would have
+    /// been accepted at exactly that rate. Each new connection advances the time by 1 / rate.
     schedules: BTreeMap<Subject, Instant>,
     prune_above: usize,
 }
@@ -53,7 +53,7 @@ struct State {
 pub(super) struct Permit {
     quota: Arc<ConnectionQuota>,
     subjects: [Subject; 4],
-    /// How long the connection must wait because of the rate of its IP address.
+    /// How long to delay the connection to enforce the connection rate limit of its IP address.
     pub(super) delay: Duration,
 }
 
@@ -166,8 +166,8 @@ impl State {
         limit.is_some_and(|limit| self.counts.get(subject).copied().unwrap_or(0) >= limit)
     }
 
-    /// Records a connection against the rate and returns its delay. Records nothing and returns
-    /// `None` if the delay would exceed `delay_max`.
+    /// Charges a new connection to a connection rate limit, and returns how long to delay the
+    /// connection. Charges nothing and returns `None` if the delay would exceed `delay_max`.
     fn schedule(
         &mut self,
         subject: &Subject,

@@ -64,7 +64,7 @@ enum State {
 enum Login {
     Client(Arc<EnabledMechanism>, Exchange),
     Broker,
-    /// The login has failed, and the client's next message gets this error.
+    /// The login has failed. The broker responds to the client's next message with this error.
     Failed(Failure),
 }
 
@@ -152,7 +152,8 @@ impl Session {
         {
             return None;
         }
-        // A mechanism that was disabled dynamically must not renew a session.
+        // Check the current listener config, so that a client cannot re-authenticate with a SASL
+        // mechanism that has since been disabled.
         let current = self.broker.network.config();
         let enabled = current
             .listeners
@@ -250,7 +251,8 @@ impl Session {
                 return self.open(&enabled, &user, expires_ms).map(|()| response);
             }
             Ok(Step::Challenge(challenge)) => (Login::Client(enabled, exchange), challenge),
-            // RFC 7628: the error is a challenge, which the client acknowledges.
+            // For an invalid OAUTHBEARER token, send the error as a challenge, and fail the login
+            // after the client acknowledges it (RFC 7628).
             Err(error @ (Error::InvalidToken(_) | Error::UnknownKey)) => {
                 if let (Error::UnknownKey, Some(refresh)) = (&error, &enabled.key_refresh) {
                     refresh.request();

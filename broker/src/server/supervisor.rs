@@ -19,8 +19,8 @@ use crate::limits::Descriptors;
 use crate::network::Dynamic;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
-/// A broker that stays fenced for longer opens its listeners anyway, so that tools can query the
-/// reason.
+/// How long a starting broker waits to be unfenced before it serves its listeners anyway, so that
+/// tools can query why it is fenced.
 const UNFENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Supervisor {
@@ -61,8 +61,9 @@ pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
             apply(broker.clone(), wanted.clone()).await
         };
         applied = configured.is_ok().then(|| wanted.clone());
-        // Use the startup fallback only until a dynamic configuration has been applied. After that,
-        // an invalid one leaves the previous values in place.
+        // Fall back to the startup handling of an invalid dynamic configuration only until a valid
+        // one has been applied. After that, an invalid configuration leaves the previous values in
+        // effect.
         is_starting &= configured.is_err();
         let withheld = if is_starting {
             fall_back(broker.clone(), wanted.clone()).await

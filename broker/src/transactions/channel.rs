@@ -1,6 +1,6 @@
-//! Batched requests to other brokers. Each connection has one request in flight, and items that
-//! arrive meanwhile go into the next one. Every request type has its own connections, because a
-//! broker responds in order.
+//! Sends batched transaction requests to other brokers. Each connection has one request in flight,
+//! and items that are queued meanwhile are batched into the next request. Every request type has
+//! its own connections, because a broker responds in request order.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -139,8 +139,8 @@ impl Link {
             Some((opened_in, connection)) if opened_in == epoch => connection,
             _ => PeerConnection::connect(&self.peer, &self.images.load(), self.to).await?,
         };
-        // Drop items whose caller gave up. It may have retried elsewhere, and the original must not
-        // arrive after the retry.
+        // Drop items whose caller has stopped waiting. The caller may have retried at another
+        // broker, and the original item must not arrive after that retry.
         jobs.retain(|(_, reply)| !reply.is_closed());
         let (items, replies): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
         connection.send(&R::of(items), R::VERSION, RESPONSE_TIMEOUT).await?;

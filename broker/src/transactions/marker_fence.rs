@@ -1,13 +1,16 @@
 //! Keeps a delayed transaction marker of the classic (pre-KIP-890) protocol from ending the
 //! producer's next transaction.
 //!
-//! Both transactions have the same producer and coordinator epochs, so the log cannot tell their
-//! markers apart. But the next one starts only after a retry of the marker has succeeded, either
-//! here on a newer connection or at another leader. A broker sends markers on one connection, one
-//! request at a time. So a request cannot have been overtaken by its retry if the sender's previous
-//! request came on the same connection, when this broker already led the partition.
+//! Consecutive transactions have the same producer and coordinator epochs, so the log cannot tell
+//! their markers apart. However, the next transaction starts only after a retry of the delayed
+//! marker has succeeded, either at this broker on a newer connection or at another leader. A broker
+//! sends markers on one connection, one request at a time. So a WriteTxnMarkers request is accepted
+//! if both conditions hold:
 //!
-//! Other requests are rejected. That costs one retry after each new connection or leadership.
+//! - The sender's previous request arrived on the same connection.
+//! - This broker already led the partition at that time.
+//!
+//! Other requests are rejected, which costs one retry after each new connection or leader change.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,11 +1,12 @@
 //! Writes the markers of a prepared transaction to its partitions.
 //!
-//! Every error is retried, until the marker is replicated, the topic is deleted or the shard is
-//! unloaded. That includes fencing errors: a coordinator that was replaced learns so from the
-//! metadata.
+//! Every error is retried until the marker is replicated, the topic is deleted, or this broker
+//! stops being the transaction's coordinator. Fencing errors are retried too, because a replaced
+//! coordinator is unloaded by a metadata update.
 //!
-//! A partition that is missing after a metadata recovery may be restored from a stray, with the
-//! transaction still open in it. So it counts as deleted only once no broker has such a stray.
+//! After a recovery of lost metadata, a missing partition may be restored from a stray (a log that
+//! is kept on disk but not served), with the transaction still open. So a missing partition counts
+//! as deleted only once no broker has a stray for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +35,8 @@ use crate::replica::Replicas;
 const BACKOFF_DOUBLINGS: u32 = 10;
 /// Failures before the first warning. Further warnings are logged whenever the count doubles.
 const FAILURES_BEFORE_WARNING: u32 = 32;
-/// The pause before asking the brokers again whether they have kept a missing partition's log.
+/// The backoff before asking the brokers again whether they have a log for a partition that is
+/// missing from the metadata.
 const MISSING_BACKOFF: Duration = Duration::from_secs(1);
 
 impl Batched for WriteTxnMarkersRequest {
@@ -72,7 +74,8 @@ pub struct Counters {
     pub retries: Counter,
 }
 
-/// Partitions that still need the marker, in order.
+/// The sorted partitions to which a transaction marker has yet to be written, and the number of
+/// failed attempts.
 struct Remaining {
     partitions: Vec<TopicPartition>,
     failures: u32,
@@ -137,9 +140,9 @@ impl MarkerSender {
         (by_leader, missing)
     }
 
-    /// Handles partitions that need a transaction marker but are missing from the metadata. Returns
-    /// none if every broker confirms that it has kept no log for them. Otherwise it backs off and
-    /// returns them for a retry.
+    /// Handles partitions that need a transaction marker but are missing from the metadata. If
+    /// every broker confirms that it has no log for them, returns an empty list. Otherwise backs
+    /// off and returns the partitions for a retry.
     async fn keep_restorable(&self, markers: &Markers, remaining: Remaining) -> Remaining {
         let Remaining { partitions, failures } = remaining;
         let brokers: Vec<BrokerId> = self.images.load().brokers.keys().copied().collect();
@@ -168,7 +171,8 @@ impl MarkerSender {
         Remaining { partitions: Vec::new(), failures }
     }
 
-    /// Sends the marker to one leader once, and backs off if any partition still needs it.
+    /// Makes one attempt to send a transaction marker to a partition leader. Backs off before
+    /// returning if any partition failed.
     async fn attempt(
         &self,
         markers: &Markers,

@@ -1,4 +1,5 @@
-//! Routes requests to the transaction coordinator shards that this broker leads.
+//! Routes requests to the transaction coordinator's shards. A shard holds the state of one
+//! `__transaction_state` partition that this broker leads.
 
 use std::sync::Arc;
 
@@ -53,8 +54,9 @@ impl Shards {
         }
     }
 
-    /// Adds or verifies all partitions, or none. The results are in the order of the request.
-    /// Before KIP-890 clients send this request themselves; with it, brokers do.
+    /// Handles AddPartitionsToTxn: adds or verifies either all partitions or none. The results are
+    /// in request order. Clients send this request in the classic protocol, and brokers send it
+    /// under KIP-890.
     pub async fn add_partitions(
         &self,
         request: AddPartitionsToTxnTransaction,
@@ -119,8 +121,8 @@ impl Shards {
         }
     }
 
-    /// Fails while any shard is loading, because tools would report an unlisted transaction as
-    /// hanging.
+    /// Lists the transactions that match `filter`. Fails while any `__transaction_state` partition
+    /// is loading, because tools would report an omitted transaction as hanging.
     pub async fn list(&self, filter: Filter) -> Result<Vec<Listed>, ErrorCode> {
         let mut all = Vec::new();
         for reply in self.runtime.call_all(Request::List(filter)).await {
@@ -132,7 +134,7 @@ impl Shards {
         Ok(all)
     }
 
-    /// Returns the gauges of each loaded shard.
+    /// Returns the gauge metrics of each loaded `__transaction_state` partition.
     pub async fn gauges(&self) -> Vec<Gauges> {
         self.runtime.inspect(Coordinator::gauges).await
     }

@@ -1,5 +1,5 @@
-//! `__transaction_state`: when it may be used, how it is created, and where a transactional id
-//! belongs.
+//! The `__transaction_state` topic: whether transactions are enabled, the topic's creation
+//! settings, and the mapping of transactional ids to its partitions.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use config::{Setting, Settings, setting};
 use metadata::features::TRANSACTIONS;
 use metadata::{ClusterImage, Partition, TRANSACTION_STATE_TOPIC};
 
-/// Whether the feature level allows transactions. Below it, a broker may be rolled back to a
-/// release that shows aborted records to every consumer.
+/// Whether the cluster's feature level enables transactions. At a lower level, a broker may be
+/// downgraded to a release that would expose aborted records to every consumer.
 pub fn is_enabled(image: &ClusterImage) -> bool {
     image.level() >= TRANSACTIONS
 }
@@ -19,11 +19,11 @@ pub fn state_partition<'a>(image: &'a ClusterImage, id: &str) -> Option<&'a Part
     image.partition(&topic.name, group_state::partition_for(id, topic.partitions)).map(|it| &**it)
 }
 
-/// The partition count, replication factor and configuration to create the topic with.
+/// Returns the partition count, replication factor and configs for creating `__transaction_state`.
 pub fn state_topic(settings: &Settings) -> (i32, i16, BTreeMap<String, String>) {
-    // Cap the default replication factor at that of the offsets topic, and the default minimum ISR
-    // at the result. A small cluster that was set up without transactions will have lowered only
-    // the offsets topic's factor.
+    // Cap the default replication factor at `offsets.topic.replication.factor`, and the default
+    // minimum ISR at the resulting factor. A small cluster that was set up without transactions
+    // usually lowers only the offsets topic's setting.
     let capped = |key: Setting<i32>, cap: i32| {
         if settings.is_set(key) { settings.get(key) } else { settings.get(key).min(cap) }
     };

@@ -1,5 +1,5 @@
-//! Asks the coordinator whether partitions are part of a transaction, before its first batch is
-//! appended to them. A batch that the coordinator does not know of would never get a marker
+//! Verifies with the transaction coordinator that a partition is part of a transaction, before the
+//! transaction's first batch is appended to it. Otherwise the batch might never get a marker
 //! (KIP-890).
 
 use std::slice;
@@ -33,8 +33,8 @@ impl Batched for AddPartitionsToTxnRequest {
     type Item = AddPartitionsToTxnTransaction;
     type Result = AddPartitionsToTxnResult;
     const VERSION: i16 = 5;
-    /// Connections per coordinator. A batched request waits for its slowest transaction, so the
-    /// other connections keep serving meanwhile.
+    /// The number of connections per coordinator. There are several because a batched request
+    /// blocks its connection until its slowest transaction is done.
     const CONNECTIONS: usize = 3;
 
     fn of(transactions: Vec<AddPartitionsToTxnTransaction>) -> Self {
@@ -109,7 +109,8 @@ impl Verifier {
         codes
     }
 
-    /// Verifies a group's partition of the offsets topic, and returns the guard to append with.
+    /// Verifies that a group's `__consumer_offsets` partition is in the transaction, and returns
+    /// the verification guard (KIP-890) for the append.
     pub(super) async fn verify_offsets(
         &self,
         verification: &Verification,
@@ -171,9 +172,10 @@ impl Verifier {
                 .flatten()
                 .ok_or(ErrorCode::NetworkException)?
         };
-        // Do not trust a coordinator that has been replaced. It may confirm a transaction that its
-        // successor has ended. The classic protocol does not bump the producer epoch with each
-        // transaction, so the log would then accept the batch.
+        // Detect a stale coordinator: the partition has a marker with a newer coordinator epoch. A
+        // stale coordinator may confirm a transaction that has already ended. The log would then
+        // accept the batch, because the classic protocol does not bump the producer epoch per
+        // transaction.
         let is_replaced = |id| {
             !verification.add
                 && self.marker_epoch(&image, id, verification.producer_id)

@@ -1,8 +1,9 @@
-//! The messages that brokers and tools exchange about strays and halted replicas, and the planning
-//! of a restore.
+//! The messages that brokers and tools exchange about strays and halted followers, and the planning
+//! of a restore from them.
 //!
-//! A stray is a log, or the end of one, that a broker keeps but does not serve.
-//! `docs/operations/strays.md` has the rules. This crate does no I/O.
+//! A stray is a log, or the truncated end of one, that a broker keeps on disk but does not serve. A
+//! halted follower has stopped replicating because its leader lacks committed records. See
+//! `docs/operations/strays.md`. This crate does no I/O.
 
 mod protocol;
 mod report;

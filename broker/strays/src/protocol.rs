@@ -1,7 +1,8 @@
-//! The JanusStrays API: JSON in a Kafka frame, so that a tool needs no more than a bootstrap
-//! address.
+//! JanusStrays, a Janus-specific API for managing strays (logs kept on disk but not served). Its
+//! messages are JSON in a Kafka frame, so that a tool needs only a bootstrap address.
 //!
-//! ApiVersions does not list it. Every broker that lists the feature `janus.version` supports it.
+//! ApiVersions does not list this API. Every broker that lists the feature `janus.version` supports
+//! it.
 
 use std::ops::RangeInclusive;
 
@@ -24,8 +25,8 @@ pub enum StraysRequest {
         topic_id: Uuid,
         partition: i32,
     },
-    /// Assigns a stray (a log that is kept but not served) to a topic that is about to be created,
-    /// as the log of its partition.
+    /// Designates a stray (a log that is kept but not served) as a partition's log in `topic`,
+    /// which is about to be created.
     Adopt {
         stray: StrayId,
         topic: String,
@@ -38,8 +39,9 @@ pub enum StraysRequest {
         topic_id: Uuid,
         replicas: Vec<Vec<i32>>,
     },
-    /// Makes the broker the leader of an existing partition, with the records of the given stray (a
-    /// log that was set aside) or, if none is given, of its follower that stopped replicating.
+    /// Makes the broker the leader of an existing partition, and replaces the partition's records.
+    /// They come from `stray` (a log that is kept but not served) or, if that is `None`, from the
+    /// broker's follower replica that has stopped replicating.
     Replace {
         topic_id: Uuid,
         partition: i32,

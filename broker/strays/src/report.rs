@@ -1,5 +1,5 @@
-//! A broker's report of its strays (logs kept but not served), halted followers and offline
-//! replicas.
+//! A broker's report of its strays (logs kept but not served), its followers that have stopped
+//! replicating, and its offline replicas.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ pub struct Report {
     /// The log directories whose replicas reject writes for lack of space.
     #[serde(default)]
     pub full_directories: Vec<String>,
-    /// The partitions with corrupt records that no other replica has supplied.
+    /// The partitions with corrupt records that could not be repaired from another replica.
     #[serde(default)]
     pub corrupt: Vec<String>,
     /// Whether the broker is in a controlled shutdown, which Kafka's APIs do not show. Set only in
@@ -73,26 +73,28 @@ pub struct StrayId {
     pub log_dir: String,
 }
 
-/// Why records were set aside as a stray, a log that is kept but not served.
+/// Why records became a stray, a log that is kept on disk but not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Reason {
     /// The metadata does not assign the log to the broker.
     Unassigned,
-    /// No reason was recorded: an earlier release or Apache Kafka set the log aside.
+    /// No reason was recorded, because the log was taken out of service by an earlier Janus release
+    /// or by Apache Kafka.
     Unknown,
     /// The records were truncated from a replica's log because the new leader's log lacks them,
     /// after an unclean election or an operator's command.
     Truncated,
-    /// The log was set aside because the broker has another log of the same partition.
+    /// The broker stopped serving the log because it has another log of the same partition.
     Superseded,
-    /// The log was set aside because it failed to open, and the partition was replicated again.
+    /// The broker stopped serving the log because it failed to open, and replicated the partition
+    /// again.
     Corrupt,
 }
 
 impl Reason {
-    /// Whether a log that was set aside for this reason is served again once its partition is
-    /// assigned to the broker.
+    /// Whether a stray (a log that is kept but not served) with this reason is served again when
+    /// its partition is assigned to the broker.
     pub fn returns(self) -> bool {
         matches!(self, Self::Unassigned | Self::Unknown)
     }
@@ -132,7 +134,8 @@ pub struct Offline {
     pub error: String,
 }
 
-/// An operator's filter for strays or replicas. The default matches all of them.
+/// A user-supplied filter that selects strays (logs kept but not served) or replicas. The default
+/// matches all.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     /// The topic name, or the directory name of one log, to match.

@@ -1,5 +1,6 @@
-//! Plans a restore: the requests that make the records of strays (logs kept but not served) or
-//! halted followers readable again, at their original offsets.
+//! Plans a restore: the requests that make records readable again at their original offsets. The
+//! records come from strays (logs kept but not served) or from followers that have stopped
+//! replicating.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,7 @@ pub struct RestoreOptions {
     pub rename: Option<String>,
     /// Replace the logs of partitions that exist.
     pub replace: bool,
-    /// Create a partition empty if there is no log to restore it from.
+    /// Whether to create an empty partition when there is no log to restore it from.
     pub allow_missing: bool,
     /// A random topic id, used if the restored topic cannot keep its original id.
     pub new_topic_id: Uuid,
@@ -40,7 +41,8 @@ pub struct Source {
     pub partition: i32,
     pub start_offset: i64,
     pub end_offset: i64,
-    /// The log that was set aside, or `None` if the source is a follower that stopped replicating.
+    /// The stray (a log that is kept but not served) to restore from, or `None` if the source is a
+    /// follower that stopped replicating.
     pub stray: Option<Stray>,
     topic: String,
     topic_id: Option<Uuid>,
@@ -123,9 +125,9 @@ pub fn plan_restore(
         replaced: Vec::new(),
         requests: Vec::new(),
     };
-    // Create empty partitions in place of missing logs only if the operator allows it, or if the
-    // topic gets a new id. Under the original id, they would reuse the offsets of logs that may
-    // still exist.
+    // Create empty partitions in place of missing logs only if the user allows it, or if the topic
+    // gets a new id. Under the original topic id, an empty partition would reuse the offsets of a
+    // log that may still exist.
     let allow_missing = options.allow_missing || first.topic_id != Some(topic_id);
     let mut replicas = Vec::new();
     for copies in sources.chunk_by(|a, b| a.partition == b.partition) {
@@ -180,8 +182,8 @@ impl Plan {
     }
 }
 
-/// Collects the logs that match `selection`, as sources for a restore. Prefers the logs of
-/// followers that stopped replicating, because logs that were set aside may be from an earlier
+/// Collects the logs that match `selection`, as sources for a restore. Prefers followers that
+/// stopped replicating over strays (logs kept but not served), which may be from an earlier
 /// incident.
 fn select(
     reports: &BTreeMap<i32, Report>,
@@ -228,8 +230,9 @@ mod tests {
 
     const ID: Uuid = Uuid::from_u128(7);
 
-    /// Plans a restore of strays given as (broker, partition, end offset). `existing` is the id of
-    /// a topic `orders` with one partition in the metadata, if there is one.
+    /// Plans a restore from strays (logs kept but not served), given as (broker, partition, end
+    /// offset). If `existing` is set, the metadata has a one-partition topic `orders` with that
+    /// topic id.
     fn plan(
         strays: &[(i32, i32, i64)],
         existing: Option<Uuid>,

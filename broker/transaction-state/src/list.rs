@@ -55,7 +55,7 @@ impl Filter {
 }
 
 /// The ListTransactions regex, which must match a whole transactional id. Matching can be slow, so
-/// it runs outside the coordinator's shards.
+/// it runs outside the transaction coordinator's state machine.
 #[derive(Debug)]
 pub struct IdPattern(Regex);
 

@@ -1,4 +1,4 @@
-//! The messages between the broker and a shard of the transaction coordinator.
+//! The messages between the broker and the transaction coordinator's state machine.
 
 use coordinator_state::Marker;
 use kafka::ErrorCode;
@@ -89,15 +89,16 @@ pub struct Markers {
     pub transactional_id: Name,
     pub marker: Marker,
     pub partitions: Partitions,
-    /// The transaction is aborted because of its timeout.
+    /// Whether the transaction is being aborted because it timed out.
     pub timed_out: bool,
-    /// Whether the transaction was loaded from `__transaction_state` instead of starting on this
-    /// coordinator. If so, it may be older than a rebuild of lost cluster metadata.
+    /// Whether the transaction was loaded from `__transaction_state` rather than started on this
+    /// coordinator. If so, its partitions may be missing because lost cluster metadata has since
+    /// been recovered.
     pub inherited: bool,
 }
 
-/// The result of work that the broker did for the coordinator. Each variant belongs to the [`Call`]
-/// variant of the same name.
+/// The result of a [`Call`], a task that the broker runs for the coordinator. Each variant
+/// corresponds to the `Call` variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     ProducerId(Name, Result<i64, ErrorCode>),

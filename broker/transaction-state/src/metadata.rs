@@ -31,8 +31,8 @@ impl Producer {
     /// The value for "no producer" in requests and responses.
     pub const NONE: Self = Self { id: -1, epoch: -1 };
 
-    /// Whether the epoch cannot be bumped for another transaction. The highest epoch is reserved
-    /// for markers, so that every producer can be fenced.
+    /// Whether the producer epoch is too high to be bumped for another transaction. The highest
+    /// epoch is reserved for markers, so that every producer can be fenced.
     pub(crate) fn is_exhausted(self) -> bool {
         self.epoch >= i16::MAX - 1
     }

@@ -33,8 +33,8 @@ pub(crate) fn encode(
     metadata: &Metadata,
     transaction_version: i16,
 ) -> Result<Record, EncodeError> {
-    // Producers keep using the KIP-890 protocol for a while after a feature downgrade, and it needs
-    // the tagged fields of the flexible record version.
+    // Also use the flexible record version for a KIP-890 producer, whose state needs tagged fields.
+    // Producers keep using that protocol for a while after `transaction.version` is downgraded.
     let flexible = transaction_version >= 1 || metadata.protocol == Protocol::EpochBump;
     let topics = by_topic(&metadata.partitions)
         .map(|(topic, partition_ids)| PartitionsSchema { topic: topic.into(), partition_ids });

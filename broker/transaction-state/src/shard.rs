@@ -1,8 +1,9 @@
-//! One shard of the coordinator: the transactional ids of one partition of `__transaction_state`.
+//! One shard of the transaction coordinator: the transactional ids of one partition of
+//! `__transaction_state`.
 //!
-//! An id is *busy* while it waits for a write, for markers or for a producer id. Its operations
-//! queue up meanwhile, so a producer's next transaction starts as soon as the previous one
-//! completes, without a client backoff.
+//! An id is *busy* while it waits for a log write, for markers or for a new producer id. Its
+//! operations are queued meanwhile, so a producer's next transaction starts as soon as the previous
+//! one completes, without a client backoff.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -23,19 +24,20 @@ use crate::timers::{Timer, Timers};
 use crate::transitions::{self, Decision, Inputs};
 
 const TRANSACTION_VERSION: &str = "transaction.version";
-/// How long a request waits for its own write, markers or producer id. The write can still
-/// take effect after the timeout.
+/// How long a request waits for the log write, transaction markers or producer id allocation that
+/// it started. The write can still take effect after the timeout.
 const REQUEST_TIMEOUT_MS: i64 = 5_000;
 /// The pause before the abort of a timed-out transaction is retried.
 const ABORT_RETRY_MS: i64 = 1_000;
-/// The maximum number of queued operations per transactional id. Every broker may have one queued
-/// for the same transaction.
+/// The maximum number of queued operations per transactional id. It must allow for one request from
+/// each broker that the transaction writes to.
 const QUEUE_MAX: usize = 256;
-/// The size limit of an Ongoing record. It is well below the default `max.message.bytes`, so that
-/// the slightly larger Prepare record fits too.
+/// The size limit of a `__transaction_state` record in the Ongoing state. It is well below the
+/// default `max.message.bytes`, so that the slightly larger PrepareCommit or PrepareAbort record
+/// also fits.
 const ONGOING_RECORD_BYTES_MAX: usize = 512 << 10;
-/// The maximum number of ids that expire in one step, and the pause before the next step if there
-/// are more.
+/// The maximum number of transactional ids that are expired in one batch. The next batch follows
+/// after `EXPIRATION_PAUSE_MS`.
 const EXPIRATIONS_MAX: usize = 1_000;
 const EXPIRATION_PAUSE_MS: i64 = 1_000;
 
@@ -90,8 +92,9 @@ impl Shard for Coordinator {
     type Outcome = Outcome;
     type ReplayError = RecordError;
 
-    /// Load strictly. Skipping an unreadable record, or writing markers for a Prepare record that
-    /// is truncated later, would break a transaction's atomicity.
+    /// Serve requests only after the whole log is decoded and replicated. Skipping an unreadable
+    /// record, or writing markers for a Prepare record that is truncated later, would break a
+    /// transaction's atomicity.
     const STRICT_LOAD: bool = true;
 
     fn new(config: Config) -> Self {
@@ -316,8 +319,8 @@ impl Coordinator {
     }
 
     /// Rejects a write that exceeds the limit on state memory or record size. Ending a transaction
-    /// is never rejected. Known ids get twice the memory limit, so that they keep working while new
-    /// ones are rejected.
+    /// is never rejected. Existing transactional ids may use twice the memory limit, so that they
+    /// keep working while new ids are rejected.
     fn check_limits(
         &mut self,
         id: &Name,
@@ -376,9 +379,10 @@ impl Coordinator {
         }
     }
 
-    /// Completes a prepared transaction without waiting for its Complete record to be replicated.
-    /// This is safe because the next transaction starts only once a later record is replicated.
-    /// Until then, a coordinator that loads the Prepare record merely repeats the markers.
+    /// Completes a prepared transaction without waiting for its CompleteCommit or CompleteAbort
+    /// record to be replicated. This is safe because the producer's next transaction starts only
+    /// after a later record is replicated. If a failover loses the record, the new coordinator only
+    /// resends the markers.
     fn complete(&mut self, id: &Name, moment: &Moment<'_>) {
         let Some(prepared) = self.ids.get(id) else { return };
         let next = transitions::complete(prepared, moment.wall_ms);
@@ -446,8 +450,8 @@ impl Coordinator {
         }
     }
 
-    /// Fails all waiting requests of a transactional id, because the work that they wait for has
-    /// failed.
+    /// Fails all queued requests of a transactional id with `code`, after the operation that
+    /// blocked them has failed.
     fn reject_all(&mut self, id: &Name, code: ErrorCode) {
         for token in self.busy.remove(id).unwrap_or_default().into_tokens() {
             self.reply(id, Some(token), Err(code));

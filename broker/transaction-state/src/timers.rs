@@ -1,4 +1,4 @@
-//! The deadlines of a shard, on the monotonic clock.
+//! The transaction coordinator's timers, with deadlines on the monotonic clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -153,8 +153,8 @@ fn end(
         };
     }
     check_owner(current, producer)?;
-    // Under KIP-890 a producer may not know whether a partition was added, so it may abort even
-    // without an ongoing transaction.
+    // An EndTxn without an ongoing transaction is invalid, except for a KIP-890 abort: such a
+    // producer may not know whether a partition was added before it aborts.
     if current.state != State::Ongoing && (commit || protocol == Protocol::Classic) {
         return Err(ErrorCode::InvalidTxnState);
     }
@@ -196,9 +196,9 @@ fn prepare(
     Some(next)
 }
 
-/// Prepares an abort that the producer did not request. It bumps the epoch in both protocols, or
-/// else the producer could commit the rest of the transaction. With `may_recover`, the producer can
-/// get the new epoch through InitProducerId.
+/// Prepares an abort that the producer did not request. Bumps the producer epoch in both the
+/// classic and the KIP-890 protocol, so that the producer cannot commit the rest of the
+/// transaction. With `may_recover`, the producer can get the new epoch through InitProducerId.
 fn fence(current: &Metadata, may_recover: bool, inputs: &Inputs) -> Option<Metadata> {
     Some(Metadata {
         producer: bump(current.producer),

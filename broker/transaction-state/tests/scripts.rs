@@ -1,10 +1,10 @@
-//! Runs the scripts in `scripts/` against a shard. `UPDATE_GOLDENFILES=1` rewrites their expected
-//! output.
+//! Runs the scripts in `scripts/` against the transaction coordinator's state machine.
+//! `UPDATE_GOLDENFILES=1` rewrites their expected output.
 //!
 //! Producers are written `ID/EPOCH` and partitions `TOPIC-INDEX`. Requests use the transactional id
-//! `tx` unless they have `id=`, and the KIP-890 protocol if they have `v=2`. Writes and calls
-//! succeed at once, except between `hold` and `release`, where `written` and `called` finish the
-//! oldest one.
+//! `tx` unless they have `id=`, and the KIP-890 protocol if they have `v=2`. Log writes and calls
+//! to the broker (for markers or producer ids) succeed at once, except between the commands `hold`
+//! and `release`. There, `written` finishes the oldest write and `called` the oldest call.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -40,7 +40,8 @@ fn run_script(path: &Path) {
     let mut runner = Runner::default();
     runner.cluster.features.insert("transaction.version".into(), 2);
     runner.reload().unwrap();
-    // Use a relative path: the macro's absolute one is wrong if another checkout built this test.
+    // Use a relative path, because the absolute path that the test macro embeds is wrong if the
+    // test binary was built in another checkout.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut runner, path).unwrap();
 }
@@ -207,7 +208,8 @@ impl Runner {
         Ok(Request::Run(id, operation))
     }
 
-    /// A failover that loses the unreplicated writes.
+    /// Simulates a coordinator failover: drops unreplicated writes and reloads the state from the
+    /// log.
     fn reload(&mut self) -> Result {
         let mut shard = Coordinator::new(CONFIG);
         for (offset, record) in (0..).zip(&self.log) {
@@ -230,7 +232,8 @@ impl Runner {
         self.step(|shard, moment| shard.written(write.id, result, moment)).map(|()| true)
     }
 
-    /// Finishes the oldest pending call. Returns whether there was one.
+    /// Finishes the coordinator's oldest pending request for markers or a producer id. Returns
+    /// whether one was pending.
     fn called(&mut self, succeeds: bool) -> Result<bool> {
         let outcome = match self.calls.pop_front() {
             None => return Ok(false),

@@ -5,12 +5,13 @@ use client::{Bootstrap, Client, check};
 use kafka::messages::CreateAclsRequest;
 use kafka::messages::create_acls::AclCreation;
 
-/// How many ACLs each cluster has.
+/// The number of ACLs that a secured benchmark creates in each cluster.
 pub(crate) const COUNT: usize = 10_000;
 const PER_REQUEST: usize = 1_000;
 
-/// The authorizer settings of a secured cluster. Only the servers are super users, so the load is
-/// checked against the ACLs. No ACL names the cluster resource, so the benchmark may create ACLs.
+/// The authorizer settings of a secured benchmark cluster. Only the servers are super users, so
+/// benchmark traffic is checked against the ACLs. The benchmark client may create ACLs because the
+/// cluster resource has none and so is open to everyone.
 pub const SECURE_SETTINGS: [(&str, &str); 2] =
     [("super.users", "User:broker;User:CN=localhost"), ("allow.everyone.if.no.acl.found", "true")];
 
@@ -21,7 +22,8 @@ const PREFIXED: i8 = 4;
 const ALL: i8 = 2;
 const ALLOW: i8 = 3;
 
-/// Allows the benchmark every topic, and gives other users literal and prefixed topic ACLs.
+/// Creates an ACL that gives the benchmark user access to all topics, plus literal and prefixed
+/// topic ACLs for other users.
 pub(crate) async fn create(bootstrap: &Bootstrap) -> Result<()> {
     let acl = |user: &str, topic: &str, pattern| AclCreation {
         resource_type: TOPIC,

@@ -1,7 +1,7 @@
 //! Measures the machine itself: fdatasync, loopback latency, memory bandwidth and page faults.
 //!
-//! Taken before and after a run. A large difference means that the machine was busy or its
-//! performance changed.
+//! These are measured before and after a benchmark run. A large difference means that the machine
+//! was busy or its performance changed.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -32,8 +32,9 @@ pub struct Calibration {
     pub loopback_round_trip_us: f64,
     /// The memory bandwidth when copying 64 MiB, which is more than the CPU caches hold.
     pub memcpy_gb_per_s: f64,
-    /// The first write to a 4 KiB page. It is slow on a VM that returns free memory to its host,
-    /// and every page appended to a log has the same cost.
+    /// The time for the first write to a newly allocated 4 KiB page. This is slow on a VM that
+    /// returns free memory to its host, and brokers pay it for every page that they append to a
+    /// log.
     pub fresh_page_us: f64,
 }
 
@@ -49,8 +50,8 @@ impl Calibration {
         })
     }
 
-    /// The results that differ by more than 15 %. Ignores page faults, whose cost depends on what
-    /// was just freed.
+    /// Describes each measurement that differs from `later` by more than 15 %. Ignores the page
+    /// fault time, which varies with how much memory was recently freed.
     pub(crate) fn moved(&self, later: &Self) -> Vec<String> {
         let pairs = [
             ("fdatasync", self.fdatasync_us, later.fdatasync_us),

@@ -41,8 +41,8 @@ pub(crate) async fn catch_up(cluster: &mut dyn Cluster, sizes: Sizes) -> Result<
     left.map(|()| Measured::new(&usage, values))
 }
 
-/// Measures latency at a fixed rate right after a bulk load. The measurement lasts until the kernel
-/// has flushed the bulk load's dirty pages, which it starts to do within 30 s.
+/// Measures latency at a fixed produce rate right after a bulk write. The measurement lasts until
+/// the kernel has flushed the bulk write's dirty pages, which it starts to do within 30 s.
 pub(crate) async fn after_bulk_load(cluster: &mut dyn Cluster, sizes: Sizes) -> Result<Measured> {
     let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
     let (bulk, paced) =

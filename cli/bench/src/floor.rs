@@ -1,8 +1,9 @@
-//! The least CPU time that brokers need for a load: their socket and file calls, and nothing else.
+//! Measures a lower bound on the brokers' CPU time for a workload, by making only the socket and
+//! file system calls that replication requires.
 //!
-//! A leader thread receives batches, appends each to one of the partitions' files, and sends it to
-//! two followers and a consumer. The followers append it too. The producer's and the consumer's
-//! time is not counted.
+//! A leader thread receives batches, appends each to a partition's file, and sends it to two
+//! followers and a consumer. The followers also append it to a file. The CPU time of the producer
+//! and the consumer is not counted.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -1,5 +1,5 @@
-//! Whether ten times the connections, groups or segments cost at most ten times the CPU time and
-//! memory.
+//! Checks that ten times as many connections, groups or segments cost at most ten times the CPU
+//! time and memory.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! The Janus cluster to benchmark, in ZooKeeper or raft mode. It is created as by `janus up`, but
-//! with Kafka's default settings.
+//! The Janus cluster to benchmark, in ZooKeeper or raft mode. It is a local cluster like the one
+//! that `janus up` creates, but with Kafka's default settings.
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
@@ -28,11 +28,11 @@ pub const KAFKAS_DEFAULTS: [(&str, &str); 6] = [
 pub struct Janus {
     mode: Mode,
     settings: Vec<(String, String)>,
-    /// Whether the user has set `num.network.threads`, which tuning must then leave alone.
+    /// Whether the user has set `num.network.threads`. If so, `launch_tuned` does not override it.
     has_custom_threads: bool,
     security: Option<SecurityFiles>,
     cluster: LocalCluster,
-    /// Reserves the cluster's ports against other `janus` processes.
+    /// While held, keeps other `janus` processes from using the cluster's ports.
     started: Option<Started>,
     _folder: TempDir,
 }
@@ -107,8 +107,8 @@ impl Cluster for Janus {
     }
 
     async fn prepare(&mut self) -> Result<()> {
-        // Only remove the old cluster. `launch` formats the storage, so that it counts as startup
-        // time.
+        // Only remove the previous cluster here. Formatting the storage is left to `launch`, so
+        // that it is included in the measured startup time.
         self.stop().await
     }
 

@@ -1,7 +1,7 @@
-//! Renders a report as Markdown, for `docs/benchmarks/` and the terminal.
+//! Renders a benchmark report as Markdown, for `docs/benchmarks/` and the terminal.
 //!
-//! The alternate format, `{:#}`, is for the file of `--out`. It omits the performance targets and
-//! whether they were met.
+//! The alternate format, `{:#}`, is used for the file that `--out` writes. It omits the performance
+//! targets and whether they were met.
 
 use std::fmt::{self, Write};
 
@@ -235,7 +235,8 @@ pub(crate) fn number(value: f64) -> String {
     grouped
 }
 
-/// The display name of a metric. Metric names identify rows in the JSON report and cannot change.
+/// The display name of a metric. It is separate from the metric's name, which identifies rows in
+/// the JSON report and must not change.
 fn label(metric: &str) -> &str {
     match metric {
         "until each took a record" => "time to write to all partitions",

@@ -83,9 +83,9 @@ pub(crate) async fn wake_up(cluster: &mut dyn Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Cycles through short loads of every kind for `seconds`, so that JIT compilation, caches and lazy
-/// initialization are done before the measurements. Transactions leave a topic behind, so they run
-/// only if they are among the `chosen` scenarios.
+/// Runs short workloads of every kind for `seconds`, so that JIT compilation, cache warming and
+/// lazy initialization finish before the measurements. Transactional workloads run only if they are
+/// in `chosen`, because they leave an internal topic behind.
 pub(crate) async fn warm_up(
     cluster: &mut dyn Cluster,
     seconds: u64,
@@ -175,8 +175,8 @@ async fn compare_with_floor(outcome: &Outcome) -> Result<Values> {
     ])
 }
 
-/// Runs the same load without and with transactions, in the order A B B A, which cancels a drift of
-/// the machine.
+/// Measures the same workload without (A) and with (B) transactions. The order A B B A cancels out
+/// gradual changes in the machine's speed.
 async fn transaction_throughput(cluster: &mut dyn Cluster, sizes: Sizes) -> Result<Measured> {
     let load = load_of(Scenario::TransactionThroughput, sizes).expect("this scenario is a load");
     let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);

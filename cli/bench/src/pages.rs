@@ -12,8 +12,8 @@ pub(crate) const BYTES_PER_SENT_BYTE: u64 = 4;
 const BYTES_MAX: u64 = 4 << 30;
 const STEP_BYTES: u64 = 8 << 20;
 
-/// The cached pages of a sparse file. They take no disk space, and the kernel can evict them when
-/// memory is short.
+/// Pre-faulted memory, held as the cached pages of a sparse file. The pages take no disk space, and
+/// the kernel can evict them when memory is short.
 #[derive(Debug)]
 pub(crate) struct SparePages {
     file: File,

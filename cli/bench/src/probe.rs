@@ -1,4 +1,5 @@
-//! Cluster operations other than loads: topic management, readiness checks and startup time.
+//! The benchmark's cluster operations other than producing and consuming: topic management,
+//! readiness checks and startup timing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,14 +43,14 @@ const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the creation of many partitions may take.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A cluster that does not serve after this long has failed.
+/// How long to wait for a cluster to become ready before failing.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A cluster counts as ready after this many consecutive successful checks.
 const GOOD_LOOKS: u32 = 8;
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The idle time after a load.
+/// How long to leave the cluster idle after a workload, before the next measurement.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 type Admin = AdminClient<DefaultClientContext>;
@@ -62,7 +63,7 @@ pub(crate) enum Afterwards {
     Keep,
 }
 
-/// A topic for one load.
+/// A topic that is created for one benchmark workload.
 pub(crate) struct Topic {
     bootstrap: Bootstrap,
     name: String,
@@ -150,8 +151,8 @@ async fn blocking<T: Send + 'static>(
 
 fn admin(bootstrap: &Bootstrap) -> Result<Admin> {
     let mut config = client::config(bootstrap, &client::Settings::new());
-    // Brokers do not respond right after a start. Keep the client's backoff from inflating the
-    // startup time.
+    // Shorten the reconnect backoff. Brokers are unreachable right after they start, and the
+    // default backoff would inflate the measured startup time.
     config.set("reconnect.backoff.ms", "5").set("reconnect.backoff.max.ms", "20");
     config.set("topic.metadata.refresh.fast.interval.ms", "10");
     config.create().context("cannot create a Kafka client")
@@ -221,8 +222,8 @@ pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
         if begin.elapsed() > SERVING_TIMEOUT {
             return Err(error).context("cannot create a topic after startup");
         }
-        // Stop retrying if a server has exited: `servers` then fails with the tail of that server's
-        // log.
+        // Stop retrying if a server has exited. In that case `servers` returns an error with the
+        // last lines of that server's log.
         cluster.servers()?;
         tokio::time::sleep(RETRY_PAUSE).await;
     }
@@ -248,8 +249,8 @@ fn producer_with_a_record(
     Ok(producer)
 }
 
-/// Tries to create a topic on a starting cluster. librdkafka backs off after a refused connection,
-/// so each attempt uses a new client, and only once all ports are open.
+/// Makes one attempt to create a topic on a starting cluster. To avoid librdkafka's backoff after a
+/// refused connection, it checks that all ports are open and then uses a new client.
 async fn try_create_topic(bootstrap: &Bootstrap, name: &str) -> Result<()> {
     for endpoint in bootstrap.split(',') {
         TcpStream::connect(endpoint).await?;
@@ -268,8 +269,8 @@ async fn try_create_topic(bootstrap: &Bootstrap, name: &str) -> Result<()> {
     create_topic(&admin, name, 1, FIRST_ANSWER_TIMEOUT).await
 }
 
-/// Creates a topic with many partitions, and measures the usage until each has acknowledged a
-/// record.
+/// Creates a topic with many partitions, and measures the time and CPU usage until every partition
+/// has acknowledged a record.
 ///
 /// The clients are warmed up first: librdkafka acquires its producer ID on a 500 ms timer, and that
 /// delay must not be attributed to the cluster.
@@ -349,7 +350,8 @@ async fn look(admin: &Arc<Admin>) -> Result<()> {
     }
 }
 
-/// How many partitions of the topic have a leader and all replicas in sync; `None`: no such topic.
+/// Counts the partitions of `SERVING_TOPIC` that have a leader and a full ISR. `None` if the topic
+/// does not exist.
 fn whole_partitions(admin: &Admin) -> Result<Option<usize>> {
     let metadata = admin.inner().fetch_metadata(None, ANSWER_TIMEOUT)?;
     let topic = metadata.topics().iter().find(|topic| topic.name() == SERVING_TOPIC);

@@ -23,9 +23,9 @@ pub struct Report {
     pub machine: Machine,
     /// Whether this was a smoke test of the harness, too short for meaningful results.
     pub quick: bool,
-    /// The number of rounds per cluster.
+    /// The number of times that each scenario was measured on each cluster.
     pub turns: u32,
-    /// The warm-up time of each cluster.
+    /// The warm-up time of each cluster, in seconds.
     pub warm_up_s: Vec<u64>,
     /// The machine's raw disk, network and memory speed, before and after the run.
     pub calibration: Vec<Calibration>,
@@ -84,8 +84,8 @@ pub struct Row {
 pub struct Failure {
     /// The cluster's name.
     pub cluster: String,
-    /// The name of the failed scenario, or `resume` if the paused cluster could not be resumed and
-    /// missed the whole round.
+    /// The name of the failed scenario, or `resume` if the paused cluster could not be resumed, so
+    /// that none of its scenarios ran in that round.
     pub scenario: String,
     /// The measurement round that failed, counted from 1.
     pub turn: u32,

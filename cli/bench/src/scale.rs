@@ -15,8 +15,8 @@ use crate::cluster::{Server, temporary_folder};
 use crate::machine::{Machine, Meter, memory_mb};
 
 const TOPICS: i32 = 100;
-/// One less than the broker count, so that a broker failure moves the leadership of only some
-/// partitions.
+/// The replication factor is one less than the broker count, so that a broker failure affects only
+/// some partitions.
 const REPLICATION_FACTOR: i16 = 2;
 /// The broker that is killed.
 const KILLED: ServerId = ServerId { role: Role::Broker, id: 2 };
@@ -45,14 +45,14 @@ pub(crate) struct Scale {
     zookeeper_idle_cpu_percent: Option<f64>,
     /// The time from killing the active controller until a topic is created.
     controller_failover_s: f64,
-    /// The time from killing a broker until the others report a live leader for every partition.
-    /// The median of [`KILLS`] runs.
+    /// The time from killing a broker until the remaining brokers report a live leader for every
+    /// partition, as the median of [`KILLS`] runs.
     new_leaders_s: f64,
     /// The time from restarting the killed broker until every ISR is full. The median of [`KILLS`]
     /// runs.
     full_isrs_s: f64,
-    /// How long metadata changes were frozen during the switch to the other mode, and during the
-    /// switch back.
+    /// How long metadata changes were blocked while switching between raft and ZooKeeper mode, as
+    /// [first switch, switch back].
     freezes_ms: [i64; 2],
 }
 
@@ -64,8 +64,8 @@ pub struct ScaleReport {
 }
 
 impl ScaleReport {
-    /// Measures every mode with every number of partitions, one after the other, unless it is
-    /// `interrupted`.
+    /// Runs the benchmark for each combination of metadata mode (raft or ZooKeeper) and partition
+    /// count. Stops early when `interrupted` resolves.
     pub async fn measure(
         modes: &[Mode],
         partitions: &[i32],
@@ -183,7 +183,8 @@ async fn measure(
     })
 }
 
-/// Switches the mode, and returns for how many milliseconds metadata changes were frozen.
+/// Switches the cluster between raft and ZooKeeper mode, and returns how many milliseconds metadata
+/// changes were blocked.
 async fn switch(cluster: &LocalCluster, to: Mode) -> Result<i64> {
     let ended = cluster.switch_mode(to, LIMIT).await?;
     let said = ended.said;

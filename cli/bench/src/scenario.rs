@@ -77,9 +77,10 @@ pub enum Scenario {
     Latency(u32),
     /// A consumer that reads a backlog from the page cache.
     CatchUp,
-    /// Like [`Self::Throughput`], with a sync before every acknowledgement.
+    /// Like [`Self::Throughput`], with an fsync before every acknowledgement.
     FlushThroughput,
-    /// Slow fsyncs, with one topic that syncs before each acknowledgement and one that does not.
+    /// Measures two topics on a disk with slow fsync: one that syncs before each acknowledgement,
+    /// and one that does not.
     FlushSlowDisk,
     /// Measures end-to-end latency while the kernel flushes the dirty pages of a preceding bulk
     /// load.
@@ -96,7 +97,8 @@ pub enum Scenario {
     TransactionalIds,
     /// Measures the cost of creating a topic with 1,000 partitions.
     Partitions,
-    /// Pre-encoded requests, which cost the client almost no CPU time. Servers get their own cores.
+    /// Sends pre-encoded requests, which cost the client almost no CPU time, to servers that run on
+    /// separate cores.
     Replay(Replay),
 }
 
@@ -132,15 +134,15 @@ impl Scenario {
         Self::Replay(Replay::Replication),
     ];
 
-    /// The scenarios whose names are `name` or begin with it and a dash; none for an unknown name.
+    /// The scenarios named `name` or `name-*`. Empty for an unknown name.
     pub fn named(name: &str) -> Vec<Self> {
         let group = format!("{name}-");
         let all = Self::ALL.into_iter();
         all.filter(|it| it.to_string() == name || it.to_string().starts_with(&group)).collect()
     }
 
-    /// Whether the warm-up includes this scenario, because it puts a distinct kind of load on a
-    /// running cluster.
+    /// Whether this scenario is run during the warm-up. That is true of those that put a distinct
+    /// kind of load on a running cluster.
     pub(crate) fn is_work(self) -> bool {
         !matches!(self, Self::Idle | Self::AfterBulkLoad | Self::Replay(_))
             && !self.needs_new_cluster()

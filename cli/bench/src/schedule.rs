@@ -34,9 +34,10 @@ use crate::report::{Failure, Report, Rows, Side, Verdict};
 use crate::scenario::{Compression, Marks, Replay, Scenario};
 use crate::workload::{Sizes, load_of};
 
-/// The idle time before thousands of files are created. Ext4 without a journal does not reuse an
-/// inode for six minutes after its deletion, and scans all such inodes whenever it creates a file.
-/// After the loads' topics are deleted, that would cost either cluster seconds.
+/// How many seconds to idle before the scenario that creates thousands of partitions. Ext4 without
+/// a journal does not reuse a deleted inode for six minutes, and scans all such inodes whenever it
+/// creates a file. The files of earlier scenarios' deleted topics would otherwise add seconds to
+/// the result.
 const REST_S: u64 = 365;
 
 /// The report warns if other processes use more than this fraction of a core.
@@ -46,7 +47,7 @@ const OTHERS_CORES_MAX: f64 = 0.2;
 #[derive(Clone, Debug)]
 pub struct Options {
     pub scenarios: Vec<Scenario>,
-    /// The number of rounds per scenario and cluster.
+    /// How many times each scenario is measured on each cluster.
     pub turns: u32,
     /// The comparison cluster's warm-up time, in seconds.
     pub warm_up_s: u64,
@@ -237,7 +238,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The order of measurements, as (round, cluster index): A B B A A B ...
+    /// The order of measurements, as (round, cluster index). The two clusters take turns going
+    /// first: A B, B A, A B, and so on.
     fn turns(&self, any: bool) -> Vec<(u32, usize)> {
         let turns = if any { self.options.turns } else { 0 };
         let subjects = self.subjects.len();
@@ -289,8 +291,8 @@ impl Run<'_> {
                 }
             }
             Err(error) => {
-                // Report an exited server as the root cause, unless the scenario stops its own
-                // cluster anyway.
+                // If a server has exited, report that as the cause of the failure. Skip this check
+                // for scenarios that stop their own cluster.
                 let ended = match scenario.needs_new_cluster() {
                     true => None,
                     false => subject.cluster.servers().err(),

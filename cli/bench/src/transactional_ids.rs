@@ -1,4 +1,4 @@
-//! Registers many transactional ids.
+//! Registers many transactional ids with InitProducerId, to measure the memory that they use.
 
 use anyhow::Result;
 use client::Bootstrap;
@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::coordinators::{CLIENTS, Coordinators, TRANSACTION};
 
-/// Returns when each of `count` ids has a producer id.
+/// Sends InitProducerId for `count` transactional ids, and returns when all have a producer id.
 pub(crate) async fn register(bootstrap: &Bootstrap, count: usize) -> Result<()> {
     let mut clients = JoinSet::new();
     for first in 0..CLIENTS {

@@ -10,8 +10,9 @@ use crate::scenario::{Compression, Scenario, Values};
 /// The settings of a topic that syncs before every acknowledgement.
 pub(crate) const SYNCED: &[(&str, &str)] = &[("flush.messages", "1")];
 
-/// How long a cluster gets no traffic before it counts as idle. Brokers evict their log tails some
-/// seconds after a load, and jemalloc releases that memory within ten more.
+/// How many seconds without traffic make a cluster count as idle. Brokers evict their cache of
+/// recently appended records a few seconds after traffic stops, and jemalloc releases that memory
+/// within ten more seconds.
 pub(crate) const QUIET_S: u64 = 25;
 
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,7 +33,8 @@ pub(crate) struct Sizes {
     pub measures_floor: bool,
     pub partitions: i32,
     pub transactional_ids: usize,
-    /// The number of connections, groups or segments in the larger run of a growth scenario.
+    /// The number of connections, groups or segments in the larger of the two runs that
+    /// `Scenario::Growth` compares.
     pub growth: u32,
     /// Whether to delete each load's topic after the measurement.
     pub afterwards: Afterwards,
@@ -117,7 +119,8 @@ impl Measured {
     }
 }
 
-/// The produce and consume workload of a scenario. `None` if it is not a single such load.
+/// The produce and consume workload of a scenario. `None` if the scenario does not consist of
+/// exactly one workload.
 pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
     let flat_out = Load {
         value_bytes: 1024,

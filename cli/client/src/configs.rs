@@ -73,7 +73,8 @@ impl std::fmt::Display for Resource {
     }
 }
 
-/// The closest known key to the first unknown name in `names`.
+/// Finds the first of `names` that is not a known config key, and returns the most similar known
+/// key as a suggestion.
 pub fn nearest_key<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<&'static str> {
     let keys = || config::server_keys().chain(config::topic_keys()).chain(config::group_keys());
     let unknown = names.into_iter().find(|name| keys().all(|key| key.name != *name));

@@ -1,4 +1,5 @@
-//! One connection to one broker: versions are negotiated when it opens, then one request at a time.
+//! A connection to one broker. It negotiates API versions when it opens, and then sends one request
+//! at a time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -98,7 +99,8 @@ impl Connection {
                 Err(_) => {}
             }
         }
-        // Prefer the error of an address that responded, because it is the most informative.
+        // Report the error from an address that responded, if any, because it is more informative
+        // than a connection failure.
         let error =
             errors.into_iter().max_by_key(|it| !matches!(it, ClientError::Unreachable { .. }));
         let source = io::ErrorKind::AddrNotAvailable.into();
@@ -169,11 +171,11 @@ impl Connection {
         self.versions.contains_key(&kafka::ApiKey::JanusStrays.code())
     }
 
-    /// Returns the address of another broker to ask, if this broker's `metadata` may be stale.
+    /// Returns the address of another broker to query, if this broker's `metadata` may be stale.
     ///
-    /// A Janus broker reports its own ID as `controller_id` while its lease from the controller is
-    /// valid, and another broker's ID otherwise. The check works only if this connection uses the
-    /// broker's advertised address.
+    /// A Janus broker reports its own ID as `controller_id` while it has recent contact with the
+    /// controller (a valid lease), and another broker's ID otherwise. The check works only if this
+    /// connection uses the broker's advertised address.
     pub fn redirect(&self, metadata: &MetadataResponse) -> Option<String> {
         let mut brokers =
             metadata.brokers.iter().map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));
@@ -261,7 +263,8 @@ impl Connection {
         };
         let newest = *ApiVersionsRequest::VERSIONS.end();
         let frame = self.exchange(&request, newest).await?;
-        // The error code follows the correlation ID in every version.
+        // Read the error code before decoding: in every ApiVersions version it follows the 4-byte
+        // correlation ID.
         if frame.get(4..6) != Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
             return self.decode::<ApiVersionsRequest>(frame, newest);
         }

@@ -32,7 +32,7 @@ impl Copies {
         Self { wait: wait_policy.wait(), fewest: usize::MAX, bytes: 0, measured_at: Instant::now() }
     }
 
-    /// The size of the replicas that are behind, as last measured.
+    /// The total size in bytes of the lagging replicas, as last measured.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -8,7 +8,7 @@ use authentication::client::{Login, Token};
 
 const PROTOCOL: &str = "security.protocol";
 const CONTROLLER_PROTOCOL: &str = "janus.controller.security.protocol";
-/// Keys of librdkafka, with their equivalents in Java.
+/// librdkafka config keys, each with the equivalent key of the Java client.
 const LIBRDKAFKA_KEYS: [(&str, &str); 4] = [
     ("ssl.ca.location", "ssl.truststore.location"),
     ("ssl.certificate.location", "ssl.keystore.location"),
@@ -52,7 +52,8 @@ pub struct Credentials {
     /// TLS if the brokers do.
     pub controller_tls: Option<tls::Connector>,
     pub(crate) login: Option<Arc<Login>>,
-    /// Keys in the file that are not about security.
+    /// The keys in the client properties file that were ignored because they are not security
+    /// settings.
     pub ignored_keys: Vec<String>,
 }
 
@@ -90,7 +91,8 @@ impl Credentials {
             };
         let connector =
             (tls || controller_tls).then(|| tls::Connector::new(properties)).transpose()?;
-        // Report only keys that look like Kafka's: any other may be part of a wrapped password.
+        // Report an ignored key only if it looks like a Kafka config name. Other text may be part
+        // of a password that was broken across lines, and must not be printed.
         let is_key = |key: &str| key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.');
         let ignored = properties
             .keys()

@@ -13,7 +13,8 @@ use crate::{Client, LONG_WAIT, Resource};
 
 /// The metadata topic, which a DescribeQuorum request must name.
 const METADATA_TOPIC: &str = "__cluster_metadata";
-/// The timeout of one diagnostic request. A broker that is waiting for a controller takes longer.
+/// The timeout of one diagnostic request. A broker that is waiting for a controller does not
+/// respond within this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -27,9 +28,9 @@ pub enum Work {
 }
 
 impl Client {
-    /// Monitors a producer or consumer in this process. Reports why it stalls, and returns that
-    /// reason after the timeout. `progress` returns a value that changes with any progress, or
-    /// `None` if no work is pending.
+    /// Monitors a producer or consumer in this process. If it stalls, reports the cause, and
+    /// returns that cause once the timeout expires. `progress` returns a value that changes with
+    /// any progress, or `None` if no work is pending.
     pub async fn watch(
         &mut self,
         work: &Work,
@@ -178,7 +179,7 @@ fn partition_of(group: &str, partitions: i32) -> i32 {
     let hash = group
         .encode_utf16()
         .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    // As in Kafka's `Utils.abs`: `i32::MIN` has no absolute value.
+    // Map `i32::MIN` to 0, as Kafka's `Utils.abs` does, because its absolute value overflows.
     (if hash == i32::MIN { 0 } else { hash.abs() }) % partitions
 }
 

@@ -223,7 +223,8 @@ impl Client {
             .context("the response does not include the group")?;
         let what = format!("cannot describe group '{group}'");
         check(&what, found.error_code, found.error_message.as_deref())?;
-        // Older brokers report a nonexistent group as Dead.
+        // Treat the state Dead as not found, because older brokers report a nonexistent group that
+        // way.
         if found.group_state == "Dead" {
             bail!("{what}: the group does not exist; run `janus groups list` to list groups");
         }
@@ -301,7 +302,8 @@ impl Client {
                 Position::Shift(by) => {
                     before.get(&name).copied().unwrap_or(first).saturating_add(by)
                 }
-                // -1 means that no record has this timestamp or a later one.
+                // ListOffsets returns -1 if no record is at or after the timestamp. Use the end
+                // offset in that case.
                 Position::TimestampMs(_) => {
                     at_time.get(&name).copied().filter(|it| *it >= 0).unwrap_or(end)
                 }
@@ -318,7 +320,7 @@ impl Client {
             topics.entry(topic).or_default().push(OffsetCommitRequestPartition {
                 partition_index: *partition,
                 committed_offset: *offset,
-                // Some brokers reject null metadata.
+                // Send empty offset metadata, because some brokers reject null.
                 committed_metadata: Some("".into()),
                 ..Default::default()
             });

@@ -1,6 +1,6 @@
-//! Transaction markers take offsets, so a consumer that has read every record can seem to lag for
-//! ever. A small fetch at its committed offset finds the markers, which are then left out of its
-//! lag.
+//! Excludes transaction markers from consumer lag. Markers occupy offsets, so a consumer that has
+//! read every record can appear to lag forever. A small fetch at the committed offset counts the
+//! markers to subtract.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use uuid::Uuid;
 
 use crate::{Client, Offsets, PartitionName};
 
-/// Transaction markers are subtracted from a partition's lag only if the lag is at most this.
+/// The largest lag that is checked for transaction markers. A larger lag is reported without
+/// subtracting them.
 const MARKERS_MAX: i64 = 16;
 /// The fetch size that holds `MARKERS_MAX` transaction markers.
 const PARTITION_BYTES: i32 = 1_500;

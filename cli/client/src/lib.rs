@@ -112,8 +112,8 @@ impl Client {
         };
         let metadata = client.cached_metadata(Some(&[])).await;
         match client.credentials.login {
-            // Suggest credentials on failure: before authentication, a SASL listener responds to
-            // ApiVersions but closes the connection on Metadata.
+            // Suggest credentials if Metadata fails, because a SASL listener responds to
+            // ApiVersions but closes an unauthenticated connection on Metadata.
             None => metadata.context(
                 "cannot fetch metadata (if the listener requires SASL, pass credentials with \
                  --command-config)",
@@ -128,8 +128,8 @@ impl Client {
         self.brokers.keys().copied()
     }
 
-    /// The metadata of some topics, or of all of them, from a broker that reaches the controller if
-    /// there is one.
+    /// Fetches the metadata of `topics`, or of all topics if `None`. Prefers a broker that is in
+    /// contact with the controller.
     pub async fn metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
         let response = self.cached_metadata(topics).await?;
         let Some(address) = self.any.redirect(&response) else { return Ok(response) };
@@ -213,8 +213,8 @@ impl Client {
         }
     }
 
-    /// Sends an admin request. Refreshes the metadata and retries while `code` of the response is
-    /// NOT_CONTROLLER.
+    /// Sends an admin request to the controller. `code` extracts the response's error code. On
+    /// NOT_CONTROLLER, refreshes the metadata and retries.
     pub async fn administer<R: Request>(
         &mut self,
         request: &R,
@@ -278,8 +278,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a request to a group's coordinator. Retries while `code` of the response shows that
-    /// the coordinator has moved, is loading, or has too few in-sync replicas.
+    /// Sends a request to a group's coordinator. `code` extracts the response's error code. Retries
+    /// while the coordinator has moved, is loading, or has too few in-sync replicas.
     pub async fn call_coordinator<R: Request>(
         &mut self,
         group: &str,
@@ -373,7 +373,7 @@ pub fn check(what: impl Display, code: i16, message: Option<&str>) -> Result<()>
     }
 }
 
-/// The user's next step, for errors whose message does not give one.
+/// A hint on how to fix `error`, for error codes whose own message has none.
 fn advice(error: ErrorCode) -> Option<&'static str> {
     match error {
         ErrorCode::UnknownTopicOrPartition => Some("run `janus topics list` to list topics"),

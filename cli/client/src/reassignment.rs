@@ -21,15 +21,15 @@ use crate::placement::{self, Availability, Brokers, Placement, Sizes};
 use crate::propagation::PROPAGATION_MAX;
 use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check};
 
-/// Limits concurrent reassignments, because new replicas that copy whole logs slow down the in-sync
-/// followers.
+/// The maximum number of concurrent partition reassignments. New replicas that copy whole logs slow
+/// down the in-sync followers.
 const MOVES_AT_ONCE: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The current replica assignment, and the brokers that can take replicas.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
-    /// Every partition of every topic, or of those that were asked for.
+    /// The replica assignment of each partition of the requested topics, or of all topics.
     pub partitions: Vec<Placement>,
     /// The registered brokers. [`Client::inspect_brokers`] excludes the cordoned ones.
     pub brokers: Brokers,
@@ -77,8 +77,8 @@ impl Layout {
         Self { partitions, brokers, ..Self::default() }
     }
 
-    /// Excludes the removing replicas, which Metadata still lists. A plan that kept them would
-    /// permanently raise the replication factor.
+    /// Removes the replicas that ongoing reassignments are removing, which Metadata still lists. A
+    /// new assignment that kept them would permanently raise the replication factor.
     fn exclude_removing(&mut self, leaving: BTreeMap<PartitionName, Vec<i32>>) {
         for it in &mut self.partitions {
             if let Some(leaving) = leaving.get(&(it.topic.clone(), it.partition)) {
@@ -88,25 +88,25 @@ impl Layout {
         self.leaving = leaving;
     }
 
-    /// The replicas of a partition before a move.
+    /// The current replicas of the partition that `planned` reassigns.
     fn current(&self, planned: &Placement) -> &[i32] {
         let key = (&planned.topic, planned.partition);
         let found = self.partitions.binary_search_by(|it| (&it.topic, it.partition).cmp(&key));
         found.map_or(&[][..], |at| &self.partitions[at].replicas)
     }
 
-    /// The brokers that get a new replica in a move.
+    /// The brokers that get a new replica in the `planned` reassignment.
     pub fn added_by(&self, planned: &Placement) -> Vec<i32> {
         let current = self.current(planned);
         planned.replicas.iter().copied().filter(|id| !current.contains(id)).collect()
     }
 
-    /// The bytes that the brokers copy for a move.
+    /// The number of bytes that new replicas must copy for the `planned` reassignment.
     pub fn bytes_to_copy(&self, planned: &Placement) -> u64 {
         self.sizes.get(&planned.name()).map_or(0, |size| size * self.added_by(planned).len() as u64)
     }
 
-    /// Whether a partition is in fewer racks after a move.
+    /// Whether the `planned` reassignment leaves the partition in fewer racks.
     pub fn loses_rack(&self, planned: &Placement) -> bool {
         self.brokers.rack_count(&planned.replicas) < self.brokers.rack_count(self.current(planned))
     }
@@ -117,11 +117,12 @@ impl Layout {
         replicas.filter(|id| self.brokers.is_down(*id)).collect()
     }
 
-    /// The moves that take all replicas off a broker.
+    /// Plans the reassignments that move all replicas off broker `id`.
     pub fn plan_drain(&self, id: i32) -> Result<Vec<Placement>> {
         let mut moves = placement::drain(&self.partitions, &self.brokers, &self.sizes, id)?;
-        // Include the moves of an interrupted command. Resubmitting is idempotent and lets us wait
-        // for them.
+        // Also include reassignments off this broker that are already in progress, for example from
+        // an interrupted command. Resubmitting them is idempotent, and makes this command wait for
+        // them.
         moves.extend(self.leave(id).cloned());
         Ok(moves)
     }
@@ -138,8 +139,8 @@ impl Layout {
 impl Client {
     /// The replica assignment of some topics, or of all.
     pub async fn layout(&mut self, topics: Option<&[String]>) -> Result<Layout> {
-        // List reassignments before fetching metadata: if one completes in between, its removing
-        // replicas are gone from the metadata too.
+        // List reassignments before fetching metadata. In the opposite order, a reassignment that
+        // completed in between would leave its removed replicas in the result.
         let moving = self.reassignments(None).await?;
         let (leaving, adding) = moving
             .map(|(name, it)| ((name.clone(), it.removing_replicas), (name, it.adding_replicas)))
@@ -171,8 +172,8 @@ impl Client {
         let running: Vec<i32> = self.brokers().filter(|id| !layout.brokers.is_down(*id)).collect();
         let (disks, cordoned) =
             futures::future::join(self.disks_of(&running), self.cordoned_among(&running)).await;
-        // Exclude cordoned brokers from the plan. If we missed one because it did not respond, the
-        // controller still rejects moves to it.
+        // Exclude cordoned brokers as reassignment targets. A cordoned broker that did not respond
+        // is missed here, but the controller still rejects reassignments to it.
         for id in cordoned {
             layout.brokers.exclude(id);
         }
@@ -209,8 +210,8 @@ impl Client {
                     break;
                 }
                 if throttle.is_some() {
-                    // Removes the throttles of completed reassignments now: `--cancel` covers only
-                    // ongoing ones.
+                    // Remove the throttles of completed reassignments right away, because a later
+                    // `--cancel` removes only those of ongoing reassignments.
                     let arrived = names.extract_if(.., |it| !ongoing.contains_key(it));
                     self.unthrottle(&Vec::from_iter(arrived)).await?;
                 }
@@ -223,9 +224,9 @@ impl Client {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             self.verify_arrival(some).await?;
-            // Remove throttles even without `throttle`, because an interrupted command may have
-            // left some. Ignore errors in that case: a user who cannot describe configs cannot have
-            // set a throttle.
+            // Remove replication throttles even if this command set none, because an interrupted
+            // command may have left some. In that case ignore errors, because a user who cannot
+            // describe configs cannot have set a throttle.
             was_throttled |= match self.unthrottle(&names).await {
                 Err(_) if throttle.is_none() => false,
                 listed => listed? || throttle.is_some(),
@@ -353,8 +354,9 @@ impl Client {
             if is_left && layout.leave(id).next().is_none() {
                 return Ok(moved.len());
             }
-            // Plan again, because new topics may have replicas on the drained broker. Skip the
-            // partitions already moved, which stale metadata may still show there.
+            // Plan again, because topics created meanwhile may have replicas on the drained broker.
+            // Skip the partitions that were already moved, because stale metadata may still list
+            // them on that broker.
             layout.partitions.retain(|it| !moved.contains(&(it.topic.clone(), it.partition)));
             self.inspect_brokers(&mut layout).await;
             let moves = layout.plan_drain(id)?;

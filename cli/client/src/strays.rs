@@ -1,4 +1,5 @@
-//! Queries Janus brokers for strays (logs kept but not served), and halted or offline replicas.
+//! Queries Janus brokers for strays (logs kept but not served), followers that have stopped
+//! replicating, and offline replicas.
 
 use std::collections::BTreeSet;
 

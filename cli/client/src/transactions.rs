@@ -1,4 +1,5 @@
-//! Transactions as their coordinators and their partitions see them (KIP-664).
+//! Lists, describes and aborts transactions, through their coordinators and partition leaders
+//! (KIP-664).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -163,7 +164,8 @@ impl Client {
         Ok(Transaction::new(coordinator, found))
     }
 
-    /// Fences the producer as a new instance would. Returns when its transaction has ended.
+    /// Fences the transaction's producer with InitProducerId, as a new producer instance would.
+    /// Returns when the transaction has ended.
     pub async fn fence_producer(&mut self, transaction: &Transaction) -> Result<()> {
         let id = transaction.transactional_id.as_str();
         let request = InitProducerIdRequest {
@@ -274,7 +276,8 @@ impl Client {
         only: Option<&PartitionName>,
     ) -> Result<BTreeSet<OpenTransaction>> {
         let mut suspects = self.open_transactions(only).await?;
-        // List twice, because one listing misses a coordinator that moves meanwhile.
+        // List the transactions twice, because a single listing can miss those whose coordinator
+        // moves to another broker meanwhile.
         for _ in 0..2 {
             if suspects.is_empty() {
                 break;

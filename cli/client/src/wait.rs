@@ -1,5 +1,5 @@
-//! Waits for a cluster: reports the reason after three seconds, and times out if there is no
-//! progress.
+//! Retry loops that wait for a cluster. They tell the user the reason after three seconds, and time
+//! out if there is no progress.
 
 use std::fmt;
 use std::sync::Arc;

@@ -18,8 +18,8 @@ use super::state::{ClusterState, Role, Server, ServerId, endpoints, lock};
 const BROKERS_MAX: i32 = 90;
 
 impl LocalCluster {
-    /// Starts an additional broker and waits until it is ready. `taken` lists the IDs of registered
-    /// brokers that this directory does not manage.
+    /// Starts an additional broker and waits until it is ready. `taken` lists broker IDs to avoid,
+    /// because brokers outside this local cluster have registered them.
     pub async fn add_broker(&self, taken: &[i32]) -> Result<Server> {
         let (server, _claims) = {
             let _lock = lock(&self.data).await?;
@@ -47,7 +47,8 @@ impl LocalCluster {
 
     fn write_broker(&self, server: &Server, state: &ClusterState) -> Result<()> {
         let folder = server.id.folder(&self.data);
-        // Delete any files that an earlier broker with this ID left: they belong to no cluster.
+        // Delete any files left by an earlier broker with this ID, so that the new broker starts
+        // empty.
         super::remove_folder(&folder)?;
         fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;

@@ -43,8 +43,8 @@ pub(super) enum ControllerError {
 /// The combined DescribeQuorum responses of the controllers.
 #[derive(Clone, Debug, Default)]
 pub struct Quorum {
-    /// The most authoritative DescribeQuorum response. `answered` lists all controllers that
-    /// responded.
+    /// The most authoritative DescribeQuorum response, preferring the newest epoch and then the
+    /// active controller. `None` if no controller responded.
     pub view: Option<DescribeQuorumReply>,
     pub answered: Vec<i32>,
     /// How many controllers rejected our secret.
@@ -104,9 +104,9 @@ pub async fn describe_quorum(
     }
 }
 
-/// Ranks a response by how authoritative it is. The newest epoch wins. Within an epoch, the active
-/// controller's response wins, then one that reports a problem with the metadata store, then one
-/// that names the active controller.
+/// Returns a sort key that is highest for the most authoritative DescribeQuorum response. The
+/// newest epoch ranks first. Within an epoch, the order is: the active controller's own response, a
+/// response that reports a metadata store problem, a response that names the active controller.
 fn rank(reply: &DescribeQuorumReply) -> (u32, u64, bool, bool, bool) {
     let epoch = reply.epoch.unwrap_or_default();
     let knows = reply.active_id >= 0;
@@ -179,7 +179,8 @@ impl LocalCluster {
             state.of_role(Role::Controller).map(|server| server.endpoint()).collect();
         let (id, credentials) = (&state.cluster_id, self.credentials(&state.cluster_id)?);
         let quorum = describe_quorum(&endpoints, id, &credentials).await;
-        // Also query quorum members that joined later and that this directory does not manage.
+        // Also query controllers that joined the quorum later and are not managed by this local
+        // cluster.
         let members = quorum.view.iter().flat_map(|view| &view.members);
         let joined = members.filter(|it| state.server(ServerId::controller(it.id)).is_err());
         let joined: Vec<String> = joined.map(|it| it.endpoint.clone()).collect();

@@ -1,7 +1,9 @@
-//! Decides which of the shell's `KAFKA_*` variables reach the servers of a local cluster.
+//! Decides which of the shell's `KAFKA_*` environment variables are passed to the servers of a
+//! local cluster.
 //!
-//! A variable overrides a server's file, but the flags of `janus up` are written to that file. So a
-//! variable that conflicts with a flag is removed, at every later start as well.
+//! A variable overrides `server.properties`, which is where the flags of `janus up` are stored. To
+//! let the flags win, a conflicting variable is removed from the server's environment at every
+//! start.
 
 use std::path::Path;
 
@@ -74,7 +76,8 @@ fn conflicting_flag(cluster: &ClusterState, key: &str) -> Option<String> {
     KEYS_OF_FLAGS.iter().find(|(_, keys)| keys.contains(&key)).map(|(flag, _)| (*flag).into())
 }
 
-/// Whether `key` is the setting `other`, possibly in another unit or for one listener.
+/// Whether config key `key` sets the same thing as `other`: it is identical, or a variant with
+/// another unit or a listener prefix.
 fn overrides(key: &str, other: &str) -> bool {
     without_unit(key) == without_unit(other)
         || config::listener_key(key).is_some_and(|(_, it)| it.name == other)

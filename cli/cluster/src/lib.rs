@@ -108,7 +108,7 @@ pub struct LocalCluster {
     preload: Option<PathBuf>,
     /// The `broker.rack` of each broker of a new cluster.
     racks: BTreeMap<ServerId, String>,
-    /// The proxies between the servers that this handle starts.
+    /// The fault injection proxies between the servers. `None` unless network faults are enabled.
     network: Option<Arc<Network<ServerId>>>,
     /// How this handle authenticates to the servers.
     client_credentials: Credentials,
@@ -157,7 +157,7 @@ impl LocalCluster {
         Self { racks, ..self }
     }
 
-    /// A server's wall clock, if clock skew is enabled.
+    /// The handle that skews a server's wall clock. `None` if clock skew is not enabled.
     pub fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
         self.preload.as_ref().map(|_| WallClock::of(&server.folder(&self.data)))
     }
@@ -207,7 +207,7 @@ impl LocalCluster {
         Ok(files)
     }
 
-    /// `HOST:PORT,...` of its brokers.
+    /// The brokers' addresses (`HOST:PORT,...`), with the credentials to connect to them.
     pub fn bootstrap(&self) -> Result<Bootstrap> {
         Ok(self.bootstrap_at(self.state()?.bootstrap()))
     }

@@ -82,8 +82,8 @@ mod tests {
     use crate::properties::{of_server, render};
     use crate::state::Mode;
 
-    /// A server that knew a peer's real address could bypass the proxies, and with them a network
-    /// partition.
+    /// Checks that no server's config gives it a peer's real address, with which it could bypass
+    /// the proxies and an injected network partition.
     #[tokio::test]
     async fn no_server_knows_a_way_round_the_links() {
         let folder = tempfile::tempdir().unwrap();

@@ -47,9 +47,9 @@ pub struct LinkFaults {
     pub bytes_per_s: Option<u32>,
 }
 
-/// The proxy's retry policy when the target server refuses a connection. The proxy has already
-/// accepted the client's connection, so it must retry on behalf of a client that would give up if
-/// that connection closed.
+/// How the proxy retries when the target server refuses a connection. The client cannot retry by
+/// itself, because its connection to the proxy has already succeeded, and it would give up if that
+/// connection closed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ConnectRetries {
     pub(crate) count: u32,
@@ -319,7 +319,8 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
             measured_from.into_iter().for_each(|it| link.add_sample(it.elapsed()));
             link.passed.fetch_add(length, Ordering::Relaxed);
         }
-        // A network partition also holds back the FIN.
+        // Wait for any network partition to heal before closing, because a partition also delays
+        // the TCP FIN.
         wait_until_healed(link).await;
         let _ = to.shutdown().await;
     };

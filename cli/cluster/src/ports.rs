@@ -1,9 +1,9 @@
 //! Allocates the ports of a local cluster, avoiding conflicts with other clusters on the machine.
 //!
-//! Each kind of listener has its own range above the base port. If any port of the requested block
-//! is taken, the whole block moves up, so that the pattern stays recognisable. A chosen port is
-//! still free until the server binds it. During that time a claim (an abstract Unix socket,
-//! released when the process exits) keeps other `janus` processes from choosing it.
+//! Each kind of listener has its own range above the base port. If any port is taken, all of the
+//! cluster's ports move up by the same step, so that the numbering stays recognisable. Until a
+//! server binds its port, an abstract Unix socket (a *claim*) keeps other `janus` processes from
+//! choosing that port. The claim is released when the process exits.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
@@ -96,12 +96,13 @@ pub(super) struct Sizes {
     pub zookeepers: i32,
 }
 
-/// Reserves ports against other `janus` processes until it is dropped.
+/// Port reservations that keep other `janus` processes from choosing the same ports. Released on
+/// drop.
 #[derive(Debug, Default)]
 pub(super) struct Claims(Vec<UnixListener>);
 
 impl Claims {
-    /// Claims one port; false when it is claimed or in use.
+    /// Reserves one port. Returns false if it is already reserved or in use.
     pub(super) fn add(&mut self, port: u16) -> bool {
         let name = format!("janus-port-{port}");
         let claim = SocketAddr::from_abstract_name(name)

@@ -15,9 +15,10 @@ use crate::network::{ConnectRetries, Network};
 use crate::state::{Role, Server, ServerId, zookeeper_ports};
 
 const ROUTES: &str = "routes";
-/// How a proxy retries connecting to a ZooKeeper quorum port, which the leader opens only after its
-/// election. The values match a ZooKeeper follower's. Without retries, the follower would see a
-/// closed connection and start another election, while the leader waits `initLimit` ticks for it.
+/// How a fault injection proxy retries connecting to a ZooKeeper quorum port, which the leader
+/// opens only after its election. The values match a ZooKeeper follower's own retries. Without
+/// retries, the follower would see a closed connection and start another election, while the leader
+/// would wait `initLimit` ticks for that follower.
 const QUORUM_PORT_RETRIES: ConnectRetries =
     ConnectRetries { count: 4, backoff: Duration::from_millis(100) };
 

@@ -39,9 +39,9 @@ pub enum ProcessState {
 }
 
 impl Process {
-    /// Starts a server in a process group of its own, so that Ctrl-C reaches only the `janus` that
-    /// started it. `variables` are added to its environment, and `removed` are taken out of it.
-    /// Both output streams are appended to `log`.
+    /// Starts a server in its own process group, so that Ctrl-C in the terminal reaches only the
+    /// `janus` command and not the server. `variables` are added to the server's environment, and
+    /// `removed` are removed from it. Stdout and stderr are appended to `log`.
     pub fn spawn<I, S>(
         program: &Path,
         arguments: I,
@@ -58,7 +58,8 @@ impl Process {
         for name in removed {
             command.env_remove(name);
         }
-        // Dropping the child leaves it running; tokio reaps it when it ends.
+        // The `Child` handle need not be kept: dropping it leaves the process running, and tokio
+        // reaps the process when it exits.
         let child = command
             .args(arguments)
             .envs(variables)
@@ -78,15 +79,15 @@ impl Process {
     pub fn state(&self) -> ProcessState {
         match read_stat(self.pid) {
             Some(stat) if stat.started != self.started => ProcessState::Gone,
-            // A zombie with other threads is still exiting, and keeps its files open until they are
-            // gone.
+            // Count a zombie as exited only if it has no other threads. Until those threads exit,
+            // the process keeps its files open.
             Some(Stat { state: 'Z' | 'X' | 'x', threads: ..=1, .. }) | None => ProcessState::Gone,
             Some(Stat { state: 'T' | 't', .. }) => ProcessState::Paused,
             Some(_) => ProcessState::Running,
         }
     }
 
-    /// Whether it runs or is paused.
+    /// Whether the process is running or paused.
     pub fn is_alive(&self) -> bool {
         self.state() != ProcessState::Gone
     }
@@ -153,8 +154,8 @@ fn read_stat(pid: i32) -> Option<Stat> {
     Some(Stat { state, threads, started: format!("{}/{start_ticks}", procinfo::boot_id()?) })
 }
 
-/// User and system time that a process has used since it started, all its threads, in clock ticks.
-/// `None` when it has ended.
+/// The user and system CPU time of all threads of a process since it started, in clock ticks.
+/// `None` if it has exited.
 pub fn cpu_ticks(pid: i32) -> Option<u64> {
     Some(procinfo::stat(pid)?.cpu_ticks)
 }

@@ -1,4 +1,4 @@
-//! The `server.properties` files of a local cluster, and the few edits that are made to them later.
+//! Generates and updates the `server.properties` files of a local cluster.
 
 use std::path::Path;
 
@@ -23,7 +23,8 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
     set("janus.cluster.secret.file", data.join(SECRET_FILE).display().to_string());
     let controllers = || cluster.of_role(Role::Controller);
     set("controller.quorum.bootstrap.servers", endpoints(controllers()));
-    // Controllers need this too, because they probe brokers on this listener.
+    // Set the inter-broker listener on controllers as well as brokers, because controllers probe
+    // brokers on that listener.
     set("inter.broker.listener.name", "REPLICATION".into());
     match server.id.role {
         Role::Broker => set(
@@ -65,8 +66,9 @@ pub(super) fn mode_of_controller(cluster: &ClusterState) -> (&'static str, Strin
     ("controller.quorum.voters", voters.collect::<Vec<_>>().join(","))
 }
 
-/// Where a local development cluster differs from production: replication factors limited by the
-/// broker count, fast failure detection, and the cores divided among the brokers.
+/// The settings in which a local development cluster differs from the production defaults:
+/// replication factors capped at the broker count, fast failure detection, and the CPU cores
+/// divided among the brokers.
 fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
     let replicas = brokers.min(3).to_string();
     let min_isr = if brokers >= 3 { "2" } else { "1" };

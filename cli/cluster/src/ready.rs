@@ -24,11 +24,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to ask the controllers why servers are not ready.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long logins may fail: a broker that has just started may not know its users yet.
+/// How long to tolerate rejected logins, because a broker that has just started may not have loaded
+/// the SCRAM users yet.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long to wait for the next partition to get a leader. After an unclean shutdown, the
-/// controller first compares logs.
+/// How long to wait for leader elections without any progress. After an unclean shutdown, elections
+/// are delayed while the controller compares the replicas' logs.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server that has exited.
@@ -167,9 +168,9 @@ impl LocalCluster {
     }
 }
 
-/// Waits until a broker names a leader for every partition whose replicas are all on unfenced
-/// brokers. Other partitions may need a broker that is not being started. Returns false if the
-/// elections make no progress.
+/// Waits until the broker at `endpoint` reports a leader for every partition that has all its
+/// replicas on unfenced brokers. Other partitions are ignored, because they may need a broker that
+/// is not being started. Returns false if the elections make no progress.
 async fn wait_for_leaders(
     endpoint: &str,
     credentials: &client::Credentials,

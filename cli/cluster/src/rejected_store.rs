@@ -1,5 +1,5 @@
-//! Asks brokers why the cluster refuses to use its metadata store (ZooKeeper or the raft log),
-//! which may belong to another cluster, for example. A broker that starts in this state has no
+//! Asks brokers why the cluster rejects its metadata store (ZooKeeper or the raft log), for example
+//! because the store belongs to another cluster. A broker that starts in this state has no
 //! metadata, so an ordinary client cannot connect to it.
 
 use std::time::Duration;

@@ -36,9 +36,10 @@ impl LocalCluster {
         }
     }
 
-    /// Restarts the brokers one at a time, each once all ISRs are full. The controllers follow, the
-    /// active one last so that leadership moves only once, and then likewise the local ensemble, if
-    /// it is in use.
+    /// Performs a rolling restart: first the brokers, then the controllers, then the local
+    /// ZooKeeper servers if they are in use. Waits for full ISRs before each broker. The active
+    /// controller and the ZooKeeper leader are each restarted last in their group, so that
+    /// leadership moves only once.
     pub async fn restart_all(
         &self,
         wait_policy: &WaitPolicy,

@@ -42,10 +42,11 @@ fips-mode=false
 #[derive(Debug)]
 pub struct Certificates<'a> {
     pub hosts: &'a [String],
-    /// The directory in which each host will keep its files. `None` if they are used in place.
+    /// The directory where the security files will be installed on each host. `None` if they are
+    /// used from where they are generated.
     pub install_directory: Option<&'a Path>,
     pub days: u32,
-    /// Replace the certificates that exist.
+    /// Whether to replace existing certificates.
     pub renew: bool,
 }
 
@@ -168,7 +169,8 @@ impl SecurityFiles {
 
     fn authority(&self) -> Result<Authority> {
         let (certificate, key) = (self.path("ca.pem"), self.path("ca-key.pem"));
-        // Create a CA only if none of these files exists: it would not match existing certificates.
+        // Create a CA only if none of these files exists, because a new CA would not match
+        // certificates that were already issued.
         if [&certificate, &key, &self.path("admin.pem")].iter().all(|path| !path.exists()) {
             let name = format!("Janus CA {}", Uuid::new_v4().simple());
             let authority = Authority::generate(&name).context("cannot create a CA")?;

@@ -34,9 +34,11 @@ pub struct UpOptions {
     pub zookeepers: Option<i32>,
     /// The connect string of an external ensemble, to use instead of a local one.
     pub zookeeper: Option<String>,
-    /// First client port; 0 means any.
+    /// The client port of the first broker, from which the other ports are derived. 0 means any
+    /// free port.
     pub port: Option<u16>,
-    /// Config overrides. Each goes to the servers that it applies to.
+    /// Config overrides from `--set`. Each is written to the config files of the servers that it
+    /// applies to.
     pub set: Vec<(String, String)>,
     /// Upper bounds for the feature levels of a new cluster.
     pub features: Levels,
@@ -44,7 +46,7 @@ pub struct UpOptions {
     pub security: Option<SecurityFiles>,
 }
 
-/// What [`LocalCluster::up`] did.
+/// The result of starting a cluster with [`LocalCluster::up`].
 #[derive(Debug)]
 pub struct Started {
     /// The servers that this call started, excluding those that were already running.
@@ -197,7 +199,7 @@ impl LocalCluster {
                 }
             }
             let folder = server.id.folder(&self.data);
-            // Delete any files left by a failed earlier attempt: they belong to no cluster.
+            // Delete any files left by an earlier, failed attempt to create the cluster.
             remove_folder(&folder)?;
             fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
             if server.id.role == Role::ZooKeeper {

@@ -1,8 +1,8 @@
 //! The state of a local cluster in `cluster.json`: identity, mode, servers, ports, processes.
 //!
-//! Several `janus` processes may act on one cluster (one stays in `up`, another kills a broker), so
-//! none of them keeps the state in memory: to change it, each takes the lock, reads, changes and
-//! writes.
+//! Several `janus` processes may act on one cluster, for example one running `janus up` while
+//! another kills a broker. So the state is not cached in memory: every change takes a file lock,
+//! then reads, modifies and writes the file.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -44,15 +44,15 @@ impl Mode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Keeps the metadata of a cluster in ZooKeeper mode.
+    /// A ZooKeeper server, which stores the metadata of a cluster in ZooKeeper mode.
     ZooKeeper,
-    /// Manages the cluster metadata while it is active.
+    /// A controller. The active one manages the cluster metadata.
     Controller,
     /// Serves clients.
     Broker,
 }
 
-/// Names one server of a cluster: `broker 1`.
+/// Identifies one server of a cluster by role and ID, displayed as `broker 1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServerId {
     pub role: Role,
@@ -74,7 +74,8 @@ pub struct Server {
     /// The port of the metrics listener. `None` for a ZooKeeper server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics_port: Option<u16>,
-    /// The last process that ran as this server. It may have ended.
+    /// The most recent process of this server, which may have exited. `None` if the server was
+    /// never started.
     #[serde(flatten)]
     pub process: Option<Process>,
 }
@@ -93,7 +94,7 @@ pub struct ClusterState {
     /// The connect string of an external ensemble, if the cluster uses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_zookeeper: Option<String>,
-    /// The chroot in the cluster's own ensemble. Empty for none.
+    /// The ZooKeeper chroot path, used if the cluster runs its own ensemble. Empty for no chroot.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) chroot: String,
     /// The certificates and passwords of a secured cluster.
@@ -233,7 +234,7 @@ impl Server {
         }
     }
 
-    /// Whether its process exists, running or paused.
+    /// Whether the server's process is running or paused.
     pub fn is_alive(&self) -> bool {
         self.process.as_ref().is_some_and(Process::is_alive)
     }

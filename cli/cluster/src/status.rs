@@ -1,4 +1,4 @@
-//! The output of `janus status`, which `health` produces.
+//! The cluster status that `janus status` prints. The `health` module computes it.
 
 use std::path::PathBuf;
 
@@ -52,8 +52,8 @@ pub struct Status {
     /// Local ZooKeeper servers that are still running, although the cluster no longer stores its
     /// metadata in them.
     pub unused_zookeeper: Vec<ZooKeeperServerStatus>,
-    /// The number of topics, including internal ones. Like the counts below, `None` if no server
-    /// returned metadata.
+    /// The number of topics, including internal ones. This and the partition counts are `None` if
+    /// no server returned metadata.
     pub topics: Option<usize>,
     /// The total partition count.
     pub partitions: Option<usize>,
@@ -110,8 +110,7 @@ pub struct BrokerStatus {
     pub leaders: usize,
     /// The number of replicas on the broker, including leaders.
     pub replicas: usize,
-    /// The disk usage of the broker's replicas. Like the fields below, `None` if the broker does
-    /// not respond.
+    /// The disk usage of the broker's replicas. `None` if the broker does not respond.
     pub size_bytes: Option<u64>,
     /// The free space on the broker's fullest disk.
     pub free_bytes: Option<u64>,
@@ -162,8 +161,8 @@ pub struct ControllerStatus {
     pub voter: Option<bool>,
     /// Whether this controller is in contact with the active controller. `None` if not reported.
     pub in_contact: Option<bool>,
-    /// The directory ID that the raft quorum has for this controller. Like the three fields below,
-    /// `None` in ZooKeeper mode.
+    /// The directory ID that the raft quorum has for this controller. In ZooKeeper mode it is
+    /// `None`, as are the log end offset and the fetch timestamps.
     pub directory_id: Option<String>,
     pub log_end_offset: Option<i64>,
     pub last_fetch_timestamp_ms: Option<i64>,
@@ -188,8 +187,8 @@ pub enum ControllerRole {
     Active,
     /// Running, and able to take over from the active controller.
     Standby,
-    /// Running without a vote: it was never added as a voter, or its directory ID is not the
-    /// voter's.
+    /// The controller is running but is not a raft voter: it was never added as one, or its
+    /// directory ID differs from the one in the voter set.
     Observer,
     /// The controller is not running, or does not respond.
     Down,

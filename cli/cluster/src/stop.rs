@@ -1,4 +1,4 @@
-//! Signals, controlled shutdown, and the deletion of a cluster.
+//! Stops, kills, pauses and resumes the servers of a local cluster, and deletes the cluster.
 
 use std::fs;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const NO_QUORUM_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a killed process may take to exit, which includes freeing its memory.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What [`LocalCluster::down`] did.
+/// The result of stopping a cluster with [`LocalCluster::down`].
 #[derive(Debug, Default)]
 pub struct Stopped {
     /// The servers that were stopped.
@@ -105,7 +105,8 @@ impl LocalCluster {
             remove_folder(&self.data.join(secure::DIRECTORY))?;
             files.extend([secure::CLIENT_PROPERTIES, secure::LIBRDKAFKA_PROPERTIES]);
         }
-        // Delete the state last, so that an interrupted wipe can be repeated.
+        // Delete `cluster.json` after the servers' files, so that an interrupted deletion can be
+        // repeated.
         for file in files.into_iter().chain([SECRET_FILE, "cluster.json", "cluster.lock"]) {
             let path = self.data.join(file);
             match fs::remove_file(&path) {
@@ -115,7 +116,8 @@ impl LocalCluster {
                 _ => {}
             }
         }
-        // The directory is kept if it contains unrelated files.
+        // Remove the cluster's directory if it is empty. Ignore the error if it still contains
+        // unrelated files.
         let _ = fs::remove_dir(&self.data);
         Ok(())
     }
@@ -193,7 +195,7 @@ pub(super) async fn kill(id: ServerId, process: &Process) -> Result<()> {
 /// Sends SIGTERM. Returns false if the process did not exit in time and was killed.
 pub(super) async fn terminate(id: ServerId, process: &Process, limit: Duration) -> Result<bool> {
     process.signal(Signal::TERM).with_context(|| format!("cannot stop {id}"))?;
-    // A paused process handles SIGTERM only after it resumes.
+    // Also send SIGCONT, because a paused process handles SIGTERM only after it resumes.
     process.signal(Signal::CONT).with_context(|| format!("cannot stop {id}"))?;
     if process.ended_within(limit).await {
         return Ok(true);

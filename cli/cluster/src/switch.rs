@@ -1,5 +1,5 @@
-//! Live mode switches of a local cluster: starts an ensemble if needed, and tracks the current
-//! mode.
+//! Switches a running local cluster between raft and ZooKeeper mode. Starts a ZooKeeper ensemble if
+//! needed, and tracks the current mode.
 
 use std::fs;
 use std::path::Path;
@@ -77,8 +77,9 @@ impl LocalCluster {
         }))
     }
 
-    /// Finds lines in the controllers' properties files that configure the mode from before a
-    /// switch. The servers ignore them, but they mislead operators. With `write`, replaces them.
+    /// Finds lines in the controllers' properties files that still configure the previous metadata
+    /// mode after a switch. The servers ignore these lines, but they mislead operators. If `write`
+    /// is true, replaces them.
     pub fn outdated_lines(&self, write: bool) -> Result<Vec<OutdatedLine>> {
         let state = self.state()?;
         let old = match state.mode {

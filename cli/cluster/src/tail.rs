@@ -1,4 +1,4 @@
-//! Reads the tail of a log file, to show when its server has failed.
+//! Reads the last lines of a server's log file, to show them when the server fails.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};

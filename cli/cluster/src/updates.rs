@@ -29,7 +29,8 @@ impl Updates {
     ) -> Result<Self, Status> {
         let request = WatchRequest {
             cluster_id: cluster_id.to_owned(),
-            // No broker ID, so that the stream does not count towards any broker's liveness.
+            // Send -1 as the broker ID, so that the controller does not treat this stream as a sign
+            // that a broker is alive.
             broker_id: -1,
             broker_epoch: -1,
             image_epoch: known.epoch,

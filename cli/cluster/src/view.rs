@@ -1,7 +1,7 @@
 //! The cluster metadata that `janus status` shows, from the most authoritative server available.
 //!
-//! The active controller serves it to tools that have the cluster secret. Otherwise, and for Apache
-//! Kafka, it comes from the brokers' metadata caches.
+//! Tools that have the cluster secret fetch it from the active controller. Without the secret, and
+//! for Apache Kafka, it comes from the brokers' metadata caches.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -63,8 +63,8 @@ pub(super) struct PartitionView {
     pub awaited: Vec<i32>,
 }
 
-/// A voter counts as unresponsive after this long. A healthy one responds several times per
-/// election timeout.
+/// A raft voter counts as unresponsive after this long without contact with the active controller.
+/// A healthy voter responds several times per election timeout.
 const SILENCE_MS: i64 = 5_000;
 
 /// The quorum of controllers, as a broker or a controller describes it.
@@ -112,7 +112,7 @@ impl BrokerView {
 }
 
 impl PartitionView {
-    /// Whether a replica is not in sync.
+    /// Whether the partition is under-replicated.
     pub(super) fn misses_replicas(&self) -> bool {
         self.isr.len() < self.replicas.len()
     }
@@ -245,7 +245,8 @@ pub(super) async fn describe_cluster(
         let request = DescribeClusterRequest { include_fenced_brokers, ..Default::default() };
         match connection.call(&request).await {
             Ok(response) => return Ok(Some(response).filter(|it| it.error_code == 0)),
-            // Nothing was sent, so the connection is still usable.
+            // Continue on the same connection: these errors occur before the request is sent, so
+            // the connection is still usable.
             Err(ClientError::Encode { .. } | ClientError::Unsupported { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -258,9 +259,9 @@ fn known(value: i64) -> Option<i64> {
     Some(value).filter(|value| *value >= 0)
 }
 
-/// Which voters are unresponsive, given the time of each one's last contact with the active
-/// controller. -1 means no contact since the election. If all are -1, as in ZooKeeper mode, nothing
-/// is known.
+/// For each voter, whether it is unresponsive. `heard_ms` has the time of each voter's last contact
+/// with the active controller, or -1 for no contact since the election. If all are -1, as in
+/// ZooKeeper mode, no voter counts as unresponsive.
 fn silent(heard_ms: &[i64]) -> Vec<bool> {
     let now_ms = heard_ms.iter().copied().max().unwrap_or(-1);
     heard_ms.iter().map(|heard_ms| now_ms >= 0 && now_ms - heard_ms > SILENCE_MS).collect()
@@ -349,8 +350,9 @@ impl QuorumView {
                 .iter()
                 .zip(silent)
                 .map(|(voter, is_silent)| {
-                    // Only raft voters have their own log. In ZooKeeper mode, the reported offset
-                    // is the ensemble's.
+                    // Show a log end offset only for raft voters, which have their own log. In
+                    // ZooKeeper mode, the reported offset belongs to the ensemble, not to the
+                    // controller.
                     let has_log =
                         !voter.replica_directory_id.is_nil() || voter.last_fetch_timestamp >= 0;
                     let view = ControllerView {

@@ -14,9 +14,9 @@ use super::java::{LOGGING, Search, ZooKeeper};
 use super::secure::ZOOKEEPER_JAAS;
 use super::state::{ClusterState, Role, Server, ServerId, zookeeper_ports};
 
-/// Serial GC, a small initial heap and only the C1 compiler, so that a development ensemble starts
-/// in a second or two. The maximum heap is that of ZooKeeper's own scripts: the metadata of 100,000
-/// partitions does not fit into 256 MB.
+/// The JVM flags of a local ZooKeeper server. Serial GC, a small initial heap and C1-only
+/// compilation let it start in a second or two. The maximum heap is the one that ZooKeeper's own
+/// scripts use, because the metadata of 100,000 partitions does not fit into 256 MB.
 const JVM: [&str; 7] = [
     "-Xms64m",
     "-Xmx1000m",
@@ -95,7 +95,8 @@ pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) 
     let mut text = configuration(server, cluster, &directory);
     if let Some(files) = &cluster.security {
         text += &files.zookeeper_settings()?;
-        // ZooKeeper's logs and snapshots contain the SCRAM credentials.
+        // Restrict the data directory to its owner, because ZooKeeper's logs and snapshots contain
+        // the SCRAM credentials.
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))
             .with_context(|| format!("cannot restrict access to {}", directory.display()))?;
         files.copy(ZOOKEEPER_JAAS, &server.id.folder(data))?;

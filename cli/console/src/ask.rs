@@ -99,8 +99,8 @@ struct TopicView {
     stored_bytes: Option<u64>,
     rates: Series,
     groups: Vec<GroupRow>,
-    /// Broker IDs. Character `i` of each partition's `letters` is the state of its replica on
-    /// `brokers[i]`.
+    /// The broker IDs, in column order: character `i` of each partition's `letters` encodes the
+    /// state of its replica on `brokers[i]`.
     brokers: Vec<i32>,
     partitions: Vec<PartitionRow>,
 }
@@ -108,7 +108,8 @@ struct TopicView {
 #[derive(Debug, Serialize)]
 struct PartitionRow {
     index: i32,
-    /// One replica state letter per broker; see `view::Map`.
+    /// One letter per broker for the state of its replica, such as `L` for leader or `F` for
+    /// in-sync follower. See `view::Map` for all letters.
     letters: String,
     leader: Option<i32>,
     isr: Vec<i32>,

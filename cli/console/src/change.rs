@@ -225,7 +225,8 @@ async fn break_or_mend(cluster: &LocalCluster, fault: Fault, server: ServerId) -
         }
         Fault::Start => {
             cluster.start(server).await?;
-            // Wait only for brokers. A controller cannot become ready without a majority.
+            // Wait for readiness only if the started server is a broker. A controller may never
+            // become ready, because that needs a majority of the controllers.
             match server.role {
                 Role::Broker => cluster.wait_until_serving(&[server]).await,
                 _ => Ok(()),

@@ -1,8 +1,9 @@
 //! The console's event list. It merges two sources: the events that the active controller records,
-//! and the changes that the console finds by polling.
+//! and the changes that the console detects by polling.
 //!
 //! The controller's event has the exact time and the cause, but is lost if the controller fails
-//! before the console reads it. So a polled change is listed until the matching event arrives.
+//! before the console reads it. So a change detected by polling is shown until the controller's
+//! matching event replaces it.
 
 use std::collections::VecDeque;
 

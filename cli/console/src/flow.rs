@@ -10,8 +10,9 @@ const READ_WINDOW_MS: u64 = 10_000;
 /// The window over which lag growth is measured.
 const TREND_WINDOW_MS: u64 = 20_000;
 const HISTORY_MS: u64 = 120_000;
-/// The records per second from which a partition counts as busy. Only busy partitions are used to
-/// time an outage, because in slower ones a normal pause would look like one.
+/// The produce rate, in records per second, at or above which a partition counts as busy. Only busy
+/// partitions are used to measure a write outage, because in slower ones a normal gap between
+/// records would look like an outage.
 const BUSY_RATE: u64 = 10;
 
 /// The produce rate of one topic.
@@ -29,8 +30,8 @@ struct End {
     at_ms: u64,
     /// Whether the partition grew at `BUSY_RATE` or more since the previous sample.
     is_fast: bool,
-    /// When the partition last grew at `BUSY_RATE` or more for two consecutive samples. Requiring
-    /// two excludes a single burst.
+    /// The last time at which the partition's produce rate was at least `BUSY_RATE` in two
+    /// consecutive samples. Two are required so that a single burst does not count.
     busy_ms: Option<u64>,
 }
 
@@ -106,8 +107,8 @@ impl Progress {
             self.passed += u64::try_from(offset - before).unwrap_or(0);
         }
         let behind = |(partition, offset): (&i32, &i64)| Some(flow.end(*partition)? - offset);
-        // End offsets and committed offsets are sampled at different times, so the lag can appear
-        // negative.
+        // Clamp each partition's lag at zero. It can appear negative because end offsets and
+        // committed offsets are sampled at different times.
         let lag = committed.iter().filter_map(behind).map(|it| it.max(0)).sum();
         self.committed = committed;
         self.moments.push_back(Moment { at_ms: now_ms, passed: self.passed, lag });
@@ -141,8 +142,8 @@ impl Progress {
     fn over(&self, window_ms: u64, change: impl Fn(&Moment, &Moment) -> f32) -> Option<f32> {
         let now = self.moments.back()?;
         let mut earlier = self.moments.iter().filter(|it| it.at_ms < now.at_ms);
-        // If the averaging window has no earlier sample, fall back to one from before the window.
-        // Large clusters are polled that rarely.
+        // If no earlier sample lies within the averaging window, use the latest one before the
+        // window. This happens in large clusters, which are polled infrequently.
         let last = earlier.clone().next_back();
         let then = earlier.find(|it| it.at_ms + window_ms >= now.at_ms).or(last)?;
         let seconds = (now.at_ms - then.at_ms) as f32 / 1000.0;

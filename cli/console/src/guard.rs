@@ -22,7 +22,7 @@ pub(crate) struct Visitor<'a> {
 /// Why a request is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// `Host` is not a loopback name, which may be DNS rebinding.
+    /// The `Host` header is not a loopback name, so the request may be a DNS rebinding attack.
     Host,
     /// A cross-origin request.
     Origin,
@@ -92,7 +92,8 @@ mod tests {
         assert_eq!(guard.check(site("cross-site")), Err(Refusal::Origin), "an image, a script");
         let link = Visitor { follows_link: true, ..site("cross-site") };
         assert_eq!(guard.check(link), Ok(()), "a colleague has sent an address");
-        // DNS rebinding: the attacker's name resolves to this machine.
+        // Reject foreign host names, as sent in a DNS rebinding attack, where the attacker's name
+        // resolves to this machine.
         for host in ["evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example:80", ""]
         {
             assert_eq!(guard.check(Visitor { host, ..ours }), Err(Refusal::Host), "{host}");

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::layout::Topic;
 use crate::watch::Watch;
 
-/// The icon next to a verdict, so that colour is never the only indicator.
+/// The status icon shown next to a health headline, so that colour is never the only indicator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Sign {
@@ -150,8 +150,8 @@ impl Watch {
             _ => Sign::No,
         };
         if found.is_empty() {
-            // Omit "no group is falling behind" if an empty group has lag, because its consumers
-            // may never return.
+            // Do not claim that no group is falling behind if a group without members has lag,
+            // because its consumers may never return.
             let all_read = groups.iter().all(|it| it.lag == 0 || it.state != "Empty");
             let groups = if all_read { ", and no group is falling behind" } else { "" };
             found.push(format!("All replicas are in sync{groups}."));

@@ -90,7 +90,7 @@ impl Partition {
         }
     }
 
-    /// Whether a replica is not in sync.
+    /// Whether the partition is under-replicated.
     pub(crate) fn is_short(&self) -> bool {
         self.isr.len() < self.replicas.len()
     }

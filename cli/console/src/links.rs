@@ -1,4 +1,4 @@
-//! Connections to brokers: opened when they are needed, and again after a failure.
+//! The console's connections to brokers. They are opened on demand, and reopened after a failure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -137,8 +137,8 @@ impl AnyLink {
         self.links.sort_by_key(|link| layout.brokers.values().all(|it| it.address != link.address));
     }
 
-    /// Returns the first response. The broker that sent it is tried first next time, so a hung
-    /// broker delays only one request.
+    /// Sends a request to the brokers in order of preference, and returns the first response. The
+    /// broker that responded is tried first next time, so a hung broker delays only one request.
     pub(crate) async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         let mut refusals = Vec::new();
         let mut rest = self.links.iter_mut().enumerate();

@@ -1,4 +1,5 @@
-//! Keeps transaction markers out of the lag of groups that have caught up. See [`client::lag`].
+//! Subtracts transaction markers from consumer lag, so that a group that has read every record
+//! shows zero lag. See [`client::lag`].
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,12 @@ use crate::watch::{Committed, Watch};
 pub(crate) struct Markers(BTreeMap<Backlog, Option<i64>>);
 
 impl Markers {
-    /// Adds the known number of transaction markers to the offsets in `groups`, so that markers do
-    /// not show as lag. Returns, by leader, the unconsumed offset ranges that must be fetched to
-    /// count their markers. Ranges that changed since the last poll are omitted, so that active
-    /// groups cause no fetches.
+    /// Advances the committed offsets in `groups` by the cached number of transaction markers, so
+    /// that markers do not show as lag.
+    ///
+    /// Returns the unconsumed offset ranges whose markers have yet to be fetched and counted, by
+    /// leader. Ranges that changed since the last poll are omitted, so that active groups cause no
+    /// fetches.
     pub(crate) fn skip(
         &mut self,
         groups: &mut BTreeMap<String, Committed>,

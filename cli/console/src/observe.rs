@@ -1,7 +1,8 @@
-//! Polls a cluster and feeds the responses to the `Watch`.
+//! Polls a cluster and passes the responses to `Watch`, the console's model of the cluster state.
 //!
-//! To bound the load, each poller backs off for a multiple of its last response time. A large
-//! cluster is thus polled less often. During a failover, polling speeds up for a few seconds.
+//! To limit the load on the cluster, each poller backs off for a multiple of its last response
+//! time. A large cluster is thus polled less often. During a failover, polling speeds up for a few
+//! seconds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,8 +31,8 @@ use crate::watch::{Committed, Ends, Observation, Switching, Watch};
 
 /// The request timeout. A paused broker never responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The backoff between polls, as a multiple of the last response time. Up to `POLL_BACKOFF_MAX`,
-/// this limits each poller to half a percent of one broker core.
+/// The backoff between polls, as a multiple of the last response time. Unless the backoff is capped
+/// by `POLL_BACKOFF_MAX`, each poller thus uses at most 0.5 % of one broker core.
 const BACKOFF_FACTOR: u32 = 200;
 const POLL_BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// The minimum interval between display updates. Without events, there is one every second.
@@ -42,8 +43,9 @@ const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between connection attempts to a broker that is down.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// How long an idle liveness connection to a secured listener stays open. The broker would report
-/// one that is silent for `janus.handshake.timeout.ms` as a failed login.
+/// How long to keep open the idle connection that detects a broker's exit, if the listener is
+/// secured. The connection never logs in, so after `janus.handshake.timeout.ms` the broker would
+/// report it as a failed login.
 const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// The backoff between requests for controller events, if the cluster does not serve them to this
@@ -51,8 +53,8 @@ const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 const EVENTS_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of groups monitored per coordinator.
 const GROUPS_MAX: usize = 500;
-/// A health check reads all metadata, so the pause between two checks grows with it: 10 s at
-/// 100,000 partitions.
+/// The backoff between health checks per partition in the cluster, because each check reads all
+/// metadata. It amounts to 10 s at 100,000 partitions.
 const HEALTH_BACKOFF_PER_PARTITION: Duration = Duration::from_micros(100);
 
 /// Polls one cluster and publishes snapshots of it for the console.
@@ -223,7 +225,8 @@ impl Observer {
         }
     }
 
-    /// Keeps an idle connection to each broker, which closes as soon as the broker's process exits.
+    /// Detects broker failures by keeping an idle connection to each broker. The connection closes
+    /// as soon as the broker's process exits.
     async fn probe_brokers(self: &Arc<Self>) {
         let mut tasks = JoinSet::new();
         let mut felt: BTreeMap<i32, (String, AbortHandle)> = BTreeMap::new();
@@ -356,13 +359,15 @@ async fn probe_broker(observer: Arc<Observer>, id: i32, address: String) {
         match tokio::time::timeout(RESPONSE_TIMEOUT, TcpStream::connect(&address)).await {
             Ok(Ok(mut stream)) => {
                 observer.apply(Observation::Reached(id));
-                // The read returns only when the broker closes the connection.
+                // Wait for the connection to close. The broker sends nothing, so the read returns
+                // only then.
                 tokio::select! {
                     _ = stream.read_u8() => {}
                     () = tokio::time::sleep(SECURED_PROBE_LIFETIME), if observer.bootstrap.credentials.is_secure() => {}
                 }
-                // Reconnect with a short backoff at first. A dying broker may accept one more
-                // connection, and its failure should be reported before the leader changes.
+                // If the connection closed quickly, reconnect with a short exponential backoff. A
+                // dying broker may accept one more connection, and the console should detect its
+                // failure before the leaders change.
                 if opened.elapsed() < RECONNECT_INTERVAL {
                     tokio::time::sleep(backoff).await;
                     backoff = RECONNECT_INTERVAL.min(backoff * 2);
@@ -374,7 +379,8 @@ async fn probe_broker(observer: Arc<Observer>, id: i32, address: String) {
                 observer.apply(Observation::Gone(id));
                 tokio::time::sleep(RECONNECT_INTERVAL).await;
             }
-            // A timeout is inconclusive: the host may be unreachable, or its accept queue full.
+            // Do not report the broker as down after a connect timeout: the host may only be
+            // unreachable, or its accept queue full.
             Err(_) => {}
         }
     }

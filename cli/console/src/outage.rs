@@ -1,7 +1,8 @@
 //! Tracks the steps of a broker failover, as a client observes them.
 //!
-//! Only observed steps are reported. Writes count as resumed once every previously busy partition
-//! has new records. If no partition was busy, that step is omitted.
+//! Only observed steps are reported. Writes count as resumed once every partition that had steady
+//! traffic before the failure has new records. If no partition had steady traffic, that step is
+//! omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::layout::{Layout, TopicPartition};
 /// After a broker fails, the console waits for writes to resume only on partitions that had steady
 /// traffic within this time before the failure.
 const BUSY_MS: u64 = 3_000;
-/// How long polling stays fast after a broker fails.
+/// How long after a broker failure the console polls at a higher rate.
 const URGENT_MS: u64 = 15_000;
 
 /// A current or past broker failure.
@@ -102,8 +103,8 @@ impl Outage {
             let place = (topic.clone(), *partition);
             let Some(first) = self.waiting.get_mut(&place) else { continue };
             match *first {
-                // The first sample is only a baseline, because it includes records from before the
-                // failure.
+                // Use the first end offset after the failover only as a baseline, because it may
+                // include records from before the failure.
                 None => *first = Some(*offset),
                 Some(seen) if *offset > seen => drop(self.waiting.remove(&place)),
                 Some(_) => {}
@@ -114,8 +115,8 @@ impl Outage {
         }
     }
 
-    /// The partitions on which writes have not resumed yet, so their end offsets are polled more
-    /// often. Empty from `URGENT_MS` after the failure.
+    /// The partitions on which writes have not resumed yet, whose end offsets are polled more
+    /// often. Empty once `URGENT_MS` has passed since the failure.
     pub(crate) fn urgent(&self, now_ms: u64) -> impl Iterator<Item = &TopicPartition> {
         let is_young = now_ms.saturating_sub(self.at_ms) < URGENT_MS;
         self.waiting.keys().filter(move |_| is_young)
@@ -199,7 +200,7 @@ mod tests {
     fn a_failover_is_told_in_the_order_in_which_it_was_seen() {
         let orders: Arc<str> = "orders".into();
         let mut flow = Flow::default();
-        // Only partition 1 is busy. Partition 0 gets a record now and then.
+        // Only partition 1 has steady traffic. Partition 0 gets only an occasional record.
         flow.advance(0, &[(0, 4), (1, 0)]);
         flow.advance(500, &[(0, 4), (1, 5)]);
         flow.advance(1000, &[(0, 5), (1, 10)]);

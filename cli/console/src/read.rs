@@ -31,10 +31,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// promptly, enough for throughput.
 const SEARCH_WINDOW: i64 = 50_000;
 const SHOWN_MAX: usize = 1_000;
-/// The size to which record values are truncated in a list of records. A single record is sent
-/// whole.
+/// The size to which record values are truncated in a list of records. A record that is requested
+/// individually is not truncated.
 const VALUE_BYTES_MAX: usize = 4_000;
-/// When tailing a topic: the polling interval, and the maximum number of records per poll.
+/// The polling interval when tailing a topic. Each poll shows at most `FOLLOWED_MAX` records.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(300);
 const FOLLOWED_MAX: i64 = 100;
 /// How long to retry a partition that has no leader.
@@ -141,7 +141,8 @@ impl Text {
     fn of(bytes: &[u8], is_cut: bool) -> Self {
         match std::str::from_utf8(bytes) {
             Ok(text) => Self::Plain(text.to_owned()),
-            // Truncation split a UTF-8 character.
+            // Drop the incomplete UTF-8 character that truncation left at the end, and treat the
+            // rest as text.
             Err(error) if is_cut && error.error_len().is_none() && error.valid_up_to() > 0 => {
                 Self::Plain(String::from_utf8_lossy(&bytes[..error.valid_up_to()]).into_owned())
             }
@@ -252,9 +253,9 @@ pub(crate) async fn read_one(
     })
 }
 
-/// Sorts by timestamp across partitions, but by offset within each, whatever timestamps the
-/// producers set. Any prefix of the result then has no gaps in a partition, so that the next read
-/// can resume after it.
+/// Merges the partitions' records by timestamp, but keeps each partition in offset order even if
+/// its timestamps are out of order. Any prefix of the result thus skips no record of a partition,
+/// so the next read can resume after it.
 fn in_time(found: &mut [Shown], backwards: bool) {
     found.sort_by_key(|it| (it.partition, it.offset));
     if backwards {
@@ -356,7 +357,8 @@ impl<'a> Reader<'a> {
                 start => {
                     let from = match start {
                         Start::Offset(offset) => offset,
-                        // -1 means that no record has this timestamp or a later one.
+                        // ListOffsets returns -1 if no record is at or after the timestamp. Use the
+                        // end offset in that case.
                         Start::Time(_) => {
                             at_time.get(&partition).copied().filter(|it| *it >= 0).unwrap_or(end)
                         }
@@ -386,8 +388,8 @@ impl<'a> Reader<'a> {
                 left.iter().map(|(id, it)| (*id, window(it))).collect();
             let mut found = self.read_windows(&windows).await?;
             if found.is_empty() {
-                // Widen the window, because an aborted transaction or compaction may leave a long
-                // offset gap.
+                // No records were found, so read a larger offset range next time. An aborted
+                // transaction or compaction may leave a long gap in the offsets.
                 step = SEARCH_WINDOW.min(step * 2);
             }
             in_time(&mut found, backwards);
@@ -443,7 +445,7 @@ impl<'a> Reader<'a> {
             let mut found = self.read_windows(&windows).await?;
             found.sort_by_key(|it| std::cmp::Reverse((it.at_ms, it.partition, it.offset)));
             let surplus = found.split_off(found.len().min(FOLLOWED_MAX as usize)).len() as i64;
-            // Send even without new records, to detect a disconnected browser.
+            // Send a message even if there are no new records, to detect a disconnected browser.
             let news =
                 [ReadMessage::PassedOver(passed_over + surplus), ReadMessage::Records(found)];
             for it in news {
@@ -556,7 +558,7 @@ mod tests {
                 Record { offset, timestamp: at_ms, key: None, value: None, headers: Vec::new() };
             Shown::of(partition, &record, false, 0)
         };
-        // In partition 0, times fall as offsets rise.
+        // In partition 0, the timestamps decrease as the offsets increase.
         let all = || vec![shown(0, 0, 30), shown(0, 1, 20), shown(0, 2, 10), shown(1, 7, 25)];
         let order = |backwards| {
             let mut all = all();

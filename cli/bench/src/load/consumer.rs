@@ -20,7 +20,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// The latency histogram covers up to ten minutes, with three significant digits.
 const LATENCY_US_MAX: u64 = 600_000_000;
 
-/// State shared by the producer and the consumer of one load.
+/// State shared by the producer and consumer threads of one benchmark workload.
 #[derive(Debug)]
 pub(crate) struct Shared {
     /// The origin of all scheduled send times.
@@ -29,9 +29,10 @@ pub(crate) struct Shared {
     pub received: AtomicU64,
     /// The number of records to consume. `u64::MAX` until the producer has finished.
     pub expected: AtomicU64,
-    /// Records scheduled before this time are verified, but excluded from the latencies.
+    /// Records whose scheduled send time is before this (microseconds since `begin`) are verified,
+    /// but excluded from the latency histogram.
     pub latency_from_us: AtomicU64,
-    /// Set when the caller has dropped the load's future.
+    /// Set when the workload is cancelled by dropping its future, so that its threads stop.
     pub cancelled: Arc<AtomicBool>,
 }
 
@@ -55,7 +56,7 @@ impl Shared {
     }
 }
 
-/// The results of consuming a load's records.
+/// The consumer's results for one workload: its sequence check and its latencies.
 #[derive(Debug)]
 pub(crate) struct Received {
     pub guard: Guard,

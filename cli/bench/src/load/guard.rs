@@ -30,7 +30,8 @@ impl Guard {
         }
     }
 
-    /// Checks the next record of a partition. Returns its header if it belongs to this load.
+    /// Checks the sequence number of the next record from `partition`. Returns the record's header,
+    /// or `None` if the current workload did not produce it.
     pub(crate) fn take(&mut self, partition: i32, value: &[u8]) -> Option<Header> {
         let header = Header::read(value).filter(|header| header.run == self.run);
         let next = self.next.get_mut(partition as usize);
@@ -56,12 +57,13 @@ impl Guard {
         Some(header)
     }
 
-    /// The records of this load that were received, including duplicates.
+    /// The number of records received from the current workload, including duplicates.
     pub(crate) fn received(&self) -> u64 {
         self.received
     }
 
-    /// Describes the violations, if any, given the number of acknowledged records.
+    /// Describes any lost, duplicated or reordered records, given the number that were
+    /// acknowledged.
     pub(crate) fn complaint(&self, acknowledged: u64) -> Option<String> {
         let missing = acknowledged.saturating_sub(self.received);
         let wrong = [

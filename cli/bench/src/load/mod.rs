@@ -43,7 +43,8 @@ pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a consumer waits for the next record when it knows that there are more.
 const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout for consuming the priming records, which are sent before the meter starts.
+/// The timeout for consuming the one record per partition that is sent before the measurement
+/// starts.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The initial period of a fixed-rate load that is excluded from the latencies.
@@ -72,7 +73,7 @@ pub(crate) enum Batching {
     OneRecord,
 }
 
-/// The parameters of a load.
+/// The parameters of a load: one produce and consume workload on one topic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub value_bytes: usize,
@@ -87,7 +88,7 @@ pub(crate) struct Load {
     pub records_max: u64,
     /// The time limit of the load.
     pub seconds_max: u64,
-    /// Topic configs in addition to the common ones.
+    /// Topic configs for this workload, in addition to those that all benchmark topics have.
     pub topic_settings: &'static [(&'static str, &'static str)],
     pub afterwards: Afterwards,
 }
@@ -100,7 +101,7 @@ pub(crate) struct Outcome {
     pub bytes: u64,
     pub commits: u64,
     pub usage: Usage,
-    /// The memory of brokers and controllers, and that of ZooKeeper, at the end of the load.
+    /// The memory in MB at the end of the workload, as (brokers and controllers, ZooKeeper).
     pub memory_mb: (f64, f64),
     /// End-to-end latency from the scheduled send time. Empty for an unthrottled load.
     pub latency_us: Histogram<u64>,
@@ -188,8 +189,8 @@ impl Load {
         cancelled: Arc<AtomicBool>,
     ) -> Result<Outcome> {
         let bytes = self.records_max.checked_mul(self.value_bytes as u64);
-        // Pre-fault memory for the brokers' page cache. Reserve none if the load has no record
-        // limit (`u64::MAX`), in which case `bytes` has overflowed to `None`.
+        // Pre-fault memory for the brokers' page cache, to keep page faults out of the measurement.
+        // `bytes` is `None` for a workload without a record limit, which gets no such memory.
         let mut pages = SparePages::new(bytes.unwrap_or(0)).context("cannot reserve memory")?;
         let run = new_run();
         let shared = Arc::new(Shared::new(cancelled));
@@ -288,7 +289,8 @@ pub(crate) fn quantile_ms(latency_us: &Histogram<u64>, quantile: f64) -> f64 {
     latency_us.value_at_quantile(quantile) as f64 / 1e3
 }
 
-/// Writes all dirty pages to disk, so that an earlier load is not part of the next one.
+/// Flushes all dirty pages to disk, so that writeback from an earlier workload does not affect the
+/// next measurement.
 pub(crate) async fn write_back() -> Result<()> {
     Ok(tokio::task::spawn_blocking(rustix::fs::sync).await?)
 }

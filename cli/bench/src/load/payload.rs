@@ -11,7 +11,7 @@ const TEXTS: usize = 1021;
 /// The header at the start of a record's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// The ID of the load that produced the record.
+    /// The ID of the workload run that produced the record.
     pub run: u64,
     /// The record's sequence number within its partition, starting at 0.
     pub sequence: u64,
@@ -30,7 +30,7 @@ impl Header {
     }
 }
 
-/// Makes the values of records, all of one size.
+/// Generates record values of a fixed size.
 #[derive(Debug)]
 pub(crate) struct Values {
     texts: Vec<u8>,
@@ -38,7 +38,7 @@ pub(crate) struct Values {
 }
 
 impl Values {
-    /// Creates a generator of values of this size. The same size always yields the same texts.
+    /// Creates a generator of values of `value_bytes` bytes. The generated JSON is deterministic.
     pub(crate) fn new(value_bytes: usize) -> Self {
         assert!(value_bytes > HEADER_BYTES, "a record has room for its header");
         let mut random = Random(0x9e37_79b9_7f4a_7c15);

@@ -78,8 +78,9 @@ impl ProducerContext for Deliveries {
 }
 
 impl Deliveries {
-    /// Takes the acknowledgements that have arrived, or pauses if there are none. A poll with a
-    /// timeout would spin for its last millisecond, and take a core from the cluster.
+    /// Processes the delivery reports that have arrived, or sleeps for `pause` if there are none.
+    /// Polling with a timeout instead would busy-wait for the last millisecond and take a core from
+    /// the cluster.
     fn take_or_pause(&self, producer: &BaseProducer<Self>, pause: Duration) {
         if !self.take(producer) {
             thread::sleep(pause);
@@ -134,8 +135,8 @@ pub(crate) fn settings(load: &Load) -> Settings {
         ("acks", "all".to_owned()),
         ("enable.idempotence", "true".to_owned()),
         ("message.timeout.ms", super::DELIVERY_TIMEOUT.as_millis().to_string()),
-        // Kafka may be slow to report a new partition's leader, so retry quickly, on both clusters
-        // alike.
+        // Use a short retry backoff, because Kafka may be slow to report a new partition's leader.
+        // Janus gets the same setting for a fair comparison.
         ("retry.backoff.ms", "50".to_owned()),
         ("retry.backoff.max.ms", "250".to_owned()),
         ("compression.type", load.compression_type().to_owned()),
@@ -244,8 +245,9 @@ impl Producer {
             if number > 0 && load.commit_interval.is_some_and(|it| last_commit.elapsed() >= it) {
                 let started = Instant::now();
                 self.flush(shared)?;
-                // Time the next commit from the start of this one, to keep a fixed rate. If this
-                // one took the whole interval, time it from now.
+                // Measure the commit interval from the start of the commit that just finished, to
+                // keep a fixed rate. If that commit took longer than the interval, measure from
+                // now.
                 last_commit = if Some(started.elapsed()) < load.commit_interval {
                     started
                 } else {
@@ -264,8 +266,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends at a fixed rate. A late record keeps its scheduled time, which avoids coordinated
-    /// omission.
+    /// Sends at a fixed rate. A record that is sent late still carries its scheduled send time, so
+    /// that latencies do not suffer from coordinated omission.
     fn on_schedule(&mut self, rate: u32, records: u64, shared: &Shared) -> Result<()> {
         let interval_us = 1e6 / f64::from(rate);
         let first_us = shared.now_us() as f64;

@@ -27,7 +27,8 @@ impl Cores {
         self.servers.count() as usize
     }
 
-    /// Pins all threads of a process. Later threads inherit that.
+    /// Pins all threads of process `pid` to the server cores. Threads that it starts later inherit
+    /// the affinity.
     pub(super) fn pin_server(&self, pid: i32) -> Result<()> {
         let failed = || format!("cannot pin server process {pid}");
         for entry in std::fs::read_dir(format!("/proc/{pid}/task")).with_context(failed)? {
@@ -41,7 +42,7 @@ impl Cores {
         Ok(())
     }
 
-    /// Pins the calling thread while it does `work`.
+    /// Runs `work` with the calling thread pinned to the client cores.
     pub(super) fn as_client<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         sched_setaffinity(None, &self.client).context("cannot pin the client")?;
         let result = work();

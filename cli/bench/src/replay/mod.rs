@@ -44,14 +44,15 @@ for 1 MiB per partition. The client checks the offsets and \
 the stored CRC of every batch, and the contents of the first batch of each partition in a response.
 - The harness frees used page cache as the writes proceed, so that they do not wait for a hypervisor to provide pages.";
 
-/// The number of topics that one round of a bulk scenario sums, because one takes only a second.
+/// A bulk throughput measurement is repeated on this many topics and summed, because one topic
+/// takes only about a second.
 const BULK_TOPICS: usize = 3;
 /// How many times `replay-catch-up` reads the whole topic.
 const READ_PASSES: u64 = 4;
 /// The wait for brokers to delete files, so that the deletion does not affect the next measurement.
 const DELETION_TIME: Duration = Duration::from_secs(2);
-/// The wait after resuming a paused cluster. The controller may fence a broker, and unfencing it
-/// takes a heartbeat or two.
+/// How long to wait after resuming a paused cluster. The controller may fence a broker that missed
+/// heartbeats during the pause, and unfencing it takes one or two heartbeats.
 const RESUME_TIME: Duration = Duration::from_secs(5);
 
 /// Starts a cluster, warms it up, and pins its servers to their own CPU cores. Returns the server

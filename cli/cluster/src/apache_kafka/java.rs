@@ -101,7 +101,8 @@ fn java(
     words: &[&str],
 ) -> CommandLine {
     let mut line = options.launcher.clone();
-    // Fall back to plain `java`: the launcher command may find one that this process cannot.
+    // If no Java installation is found, use plain `java`, because the command that launches the
+    // server may be able to resolve it.
     let java = Search::of_this_process().java().unwrap_or_else(|_| "java".into());
     line.push(java.display().to_string());
     line.extend(flags);

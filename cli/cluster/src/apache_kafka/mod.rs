@@ -99,8 +99,8 @@ impl KafkaRelease {
         }
     }
 
-    /// The installation directory: the release's environment variable, or else the cache that
-    /// `make` fills.
+    /// The installation directory of this Kafka release, from its environment variable (such as
+    /// `KAFKA_HOME`) or else under `~/.cache/janus`, where `make` puts it.
     pub fn home(self) -> PathBuf {
         let (variable, folder) = match self {
             Self::Kafka43 => ("KAFKA_HOME", "kafka-4.3.0"),
@@ -197,7 +197,7 @@ impl KafkaCluster {
         Bootstrap::new(endpoints(self.of_role(Role::Broker)), &self.credentials)
     }
 
-    /// `HOST:PORT,...` of its ZooKeeper servers, empty without any.
+    /// The cluster's ZooKeeper servers as `HOST:PORT,...`. Empty in KRaft mode.
     pub fn zookeeper_connect(&self) -> String {
         endpoints(self.of_role(Role::ZooKeeper))
     }
@@ -212,7 +212,7 @@ impl KafkaCluster {
         self.options.disk_faults.as_ref().map(|_| BadDisk::of(&id.folder(&self.folder)))
     }
 
-    /// A server's wall clock, if clock skew is enabled.
+    /// The handle that skews a server's wall clock. `None` if clock skew is not enabled.
     pub fn wall_clock(&self, id: ServerId) -> Option<WallClock> {
         self.options.preload.as_ref().map(|_| WallClock::of(&id.folder(&self.folder)))
     }
@@ -260,8 +260,8 @@ impl KafkaCluster {
             while !serves(self.server(id)?, &self.credentials, &brokers).await {
                 let told = tail::of_log(&self.log(id));
                 if !self.server(id)?.is_alive() {
-                    // A restarted Kafka 3 broker exits while its previous ZooKeeper session is
-                    // still alive, so it has to be started again.
+                    // Start the broker again if it exited with NodeExistsException. A restarted
+                    // Kafka 3 broker does that until its previous ZooKeeper session has expired.
                     if !told.contains("NodeExistsException") {
                         bail!("Apache Kafka {id} exited during startup\n{told}");
                     }
@@ -297,7 +297,7 @@ impl KafkaCluster {
         self.running(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
     }
 
-    /// The process of a server that runs or is paused.
+    /// Returns the process of a server that is running or paused.
     pub fn running(&self, id: ServerId) -> Result<&Process> {
         let process = self.server(id)?.process.as_ref().filter(|process| process.is_alive());
         process.with_context(|| {

@@ -41,8 +41,9 @@ pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Result<Vec<(
     Ok(settings.chain(cluster.options.settings.iter().cloned()).collect())
 }
 
-/// The security settings of a Janus cluster, plus an inter-broker SCRAM login, because Kafka has no
-/// cluster secret. If a key is repeated, its last value applies.
+/// The security settings for Apache Kafka: those of a secured Janus cluster, plus an inter-broker
+/// SCRAM login in place of Janus's shared cluster secret. If a key is repeated, its last value
+/// applies.
 fn security(files: &SecurityFiles) -> Result<Vec<(&'static str, String)>> {
     let login = scram_login("broker", &files.admin_password()?);
     let mut settings = files.local_settings();

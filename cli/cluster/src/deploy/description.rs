@@ -60,7 +60,7 @@ pub struct Deployment {
     /// The SASL settings of `zoo.cfg`, derived from the JAAS file.
     #[serde(skip)]
     pub(super) zookeeper_logins: String,
-    /// What the operator should know about the files that were just written.
+    /// Warnings for the operator about the generated files.
     #[serde(skip)]
     pub warnings: Vec<String>,
     /// The hosts whose files were just created or changed.
@@ -88,8 +88,8 @@ impl Deployment {
         }
     }
 
-    /// Validates a loaded `deployment.json`. Release 0.2.0 did not store which hosts run
-    /// controllers and ZooKeeper, so its files default to the first hosts in the list.
+    /// Validates a loaded `deployment.json`. Files from release 0.2.0 do not record which hosts run
+    /// controllers and ZooKeeper, so these roles default to the first hosts in the list.
     pub(super) fn loaded(mut self) -> Result<Self, Usage> {
         self.hosts.iter().try_for_each(|it| check_host(&it.name))?;
         if self.controller_hosts.is_empty() {

@@ -28,9 +28,10 @@ pub(super) struct Merged<'a> {
     pub generated: PropertiesFile,
 }
 
-/// Updates `file` with the differences between the previously generated settings (`baseline`) and
-/// the new ones. Keys that the operator edited keep their values, except for a controller list that
-/// contains only generated entries.
+/// Applies to `file` the differences between the previously generated settings (`baseline`) and the
+/// newly generated ones. Keys that the operator edited keep their values. The exception is an
+/// edited controller list, which is updated if all its entries also occur in the generated
+/// settings.
 pub(super) fn merge(
     file: &mut PropertiesFile,
     baseline: &PropertiesFile,
@@ -41,9 +42,9 @@ pub(super) fn merge(
         let (own, old, new) = (file.get(key), baseline.get(key), generated.get(key));
         let is_known =
             || entries(own).all(|it| entries(old).chain(entries(new)).any(|known| known == it));
-        // Decide whether a topology change overrides the operator's edit. An edited ZooKeeper
-        // connect string is never given a new value, because it points to the ensemble that holds
-        // the metadata.
+        // Decide whether a change of hosts, roles or metadata mode overrides the operator's edit of
+        // this key. An edited `zookeeper.connect` never gets a new value, because it points to the
+        // ensemble that holds the metadata.
         let is_binding = TOPOLOGY.contains(&key)
             && old != new
             && (new.is_none() || key != CONNECT && is_known());
@@ -61,8 +62,9 @@ fn entries(list: Option<&str>) -> impl Iterator<Item = &str> {
 }
 
 impl Merged<'_> {
-    /// Rejects a setting that a host's file and the shared settings give in different units, such
-    /// as hours and milliseconds. The unit would decide which value applies.
+    /// Rejects a setting that appears with different units, such as `.hours` and `.ms`, in a host's
+    /// file and in the shared `cluster.properties`. Otherwise the precedence of the units would
+    /// decide which value applies.
     pub(super) fn check_units(&self, shared: &PropertiesFile) -> Result<(), Usage> {
         for own in self.edited_keys().filter(|key| self.file.get(key).is_some()) {
             if let Some(other) =
@@ -78,7 +80,8 @@ impl Merged<'_> {
         Ok(())
     }
 
-    /// The keys whose edited values override the generated ones.
+    /// The keys for which the operator's edit of this host's file overrides a value from
+    /// `cluster.properties` or from the deployment's topology.
     pub(super) fn overrides(&self, shared: &PropertiesFile) -> BTreeSet<&str> {
         let is_described = |key: &&str| TOPOLOGY.contains(key) || shared.get(key).is_some();
         self.edited_keys().filter(is_described).collect()

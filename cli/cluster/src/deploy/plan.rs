@@ -1,4 +1,4 @@
-//! Computes all changes to the hosts' directories before any is written.
+//! Computes all file changes of a deployment before writing any of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,8 +24,8 @@ pub(super) struct Plan<'a> {
     next: &'a Deployment,
     shared: PropertiesFile,
     /// The paths and contents to write, in order. `None` removes the file. Each host file is
-    /// written before its unedited copy in `.generated`, so that an interrupted run can be
-    /// repeated.
+    /// written before its copy in `.generated` (the record of what was last generated), so that an
+    /// interrupted run can be repeated.
     writes: Vec<(PathBuf, Option<String>)>,
     pub warnings: Vec<String>,
 }
@@ -142,8 +142,8 @@ impl<'a> Plan<'a> {
             let (path, baseline) = (self.path("hosts", index, name), self.baseline(index, name)?);
             let text = match read(&path)? {
                 Some(own) if own == generated => None,
-                // A script with no copy in `.generated` is from an earlier release: back it up and
-                // replace it.
+                // Back up and replace a script that has no copy in the `.generated` directory,
+                // because an earlier release wrote it.
                 Some(own)
                     if ["start", "find-zookeeper"].contains(&name)
                         && !self.path(BASELINES, index, name).exists() =>

@@ -20,8 +20,8 @@ pub struct StopCheck {
     pub status: Status,
     /// The outages that stopping would cause. Those that waiting cannot resolve come first.
     pub blockers: Vec<String>,
-    /// Whether the first of `blockers` is due to too few replicas or voters. Waiting does not help
-    /// then: the operator must add some or pass `--allow-downtime`.
+    /// Whether the first entry of `blockers` is caused by having too few replicas or voters.
+    /// Waiting cannot fix that: the operator must add more or pass `--allow-downtime`.
     pub lacks_redundancy: bool,
     /// The safety checks that could not be completed, as messages for the user.
     pub unknown: Vec<String>,
@@ -72,8 +72,8 @@ impl StopCheck {
     }
 }
 
-/// The partitions or quorums that depend on a server, each with its redundancy. `None` if there is
-/// no such server.
+/// The partitions or quorums that a server is part of, as (name, redundancy). `None` if the server
+/// is unknown.
 type Subjects = Option<Vec<(String, Redundancy)>>;
 
 fn partitions(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {
@@ -82,7 +82,8 @@ fn partitions(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<St
         return None;
     };
     status.brokers.iter().find(|it| it.id == id)?;
-    // Count only live brokers: one that just died stays in the ISRs until its session expires.
+    // Count only the other brokers that are alive, because a broker that has just died stays in the
+    // ISRs until its session expires.
     let others = status.brokers.iter().filter(|it| it.id != id);
     let alive = others.filter(|it| it.state == BrokerState::Running && !it.contact.is_lost());
     let alive: BTreeSet<i32> = alive.map(|it| it.id).collect();

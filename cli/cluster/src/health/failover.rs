@@ -1,4 +1,5 @@
-//! Gives a failover that has just begun a moment to finish, before the cluster counts as failing.
+//! Repeats a health check after a short delay if a leader failover is in progress, so that the
+//! cluster is not reported as failing.
 
 use std::time::Duration;
 

@@ -36,7 +36,8 @@ pub enum Health {
     Healthy,
     /// The cluster serves all clients, but with reduced redundancy.
     Degraded,
-    /// Some client requests fail or block. Also the default before the first health check.
+    /// Some client requests fail or block. This is also the default value, used before the first
+    /// health check.
     #[default]
     Failing,
 }
@@ -44,7 +45,7 @@ pub enum Health {
 /// One finding that explains the cluster's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Reason {
-    /// The finding's effect on clients. `Healthy` marks a notice, which has no effect yet.
+    /// The finding's effect on clients. `Healthy` means that the finding is only informational.
     pub severity: Health,
     pub subject: Subject,
     /// The IDs of the servers that this finding is about, if any.
@@ -94,7 +95,7 @@ pub enum Contact {
     Rejected,
     /// The connection was refused: no process listens at the server's address.
     Refused,
-    /// The server hangs, is still starting, or is unreachable.
+    /// The server did not respond: it hangs, is still starting, or is unreachable.
     Silent,
     /// No request was sent to the server.
     #[default]

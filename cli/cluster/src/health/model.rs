@@ -1,4 +1,5 @@
-//! Turns an observation into a status: the state of every server, the counts, and then the verdict.
+//! Computes the cluster status from the responses that a health probe collected: each server's
+//! state, the partition counts and the overall health.
 
 use std::collections::BTreeMap;
 
@@ -64,8 +65,9 @@ pub(super) fn assess(seen: &Observation) -> Status {
     status
 }
 
-/// The error message if a server refuses to use the metadata store. It includes the ZooKeeper
-/// connect string, so that a mistyped address is visible.
+/// The error message if a server rejects the metadata store (ZooKeeper or the raft log), for
+/// example as belonging to another cluster. It includes the ZooKeeper connect string, so that a
+/// mistyped address is visible.
 fn store_problem(reply: &DescribeQuorumReply) -> Option<String> {
     let problem = reply.store_problem()?;
     Some(match reply.zookeeper_connect.as_str() {
@@ -98,8 +100,9 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
     for (id, broker) in &mut brokers {
         let registration = registered.and_then(|it| it.get(id));
         let local = seen.local_server(ServerId::broker(*id));
-        // Prefer the address that brokers report, which is for the listener we connect to. The
-        // controller's registration lists all listeners.
+        // Prefer the address from the brokers' broker list, which is for the listener that this
+        // tool uses. The controller's broker registration contains all listeners, so it may give a
+        // different one.
         let advertised = listed.and_then(|it| it.get(id)).or(registration);
         let address = local.map(|it| it.endpoint.clone()).or(advertised.map(BrokerView::address));
         let address = address.unwrap_or_default();
@@ -156,8 +159,9 @@ fn ensemble(seen: &Observation, has_controller: bool) -> Option<ZooKeeperStatus>
     let addresses = resolved.unwrap_or_else(|| ensemble_addresses(&connect));
     let local =
         |address: &str| seen.local_servers(Role::ZooKeeper).find(|it| it.1.endpoint == address);
-    // An active controller implies a working ensemble. If no ZooKeeper server responds in that
-    // case, the fault is in this machine's connectivity.
+    // If a controller is active but no ZooKeeper server responds, assume that this machine cannot
+    // reach the ensemble. The ensemble must be working, because the active controller depends on
+    // it.
     let are_reachable = !has_controller
         || addresses
             .iter()
@@ -191,8 +195,8 @@ fn zookeeper_server(
         _ if has_no_process => "down",
         Some(Ok(ZooKeeperMode::Leader)) => "leader",
         Some(Ok(ZooKeeperMode::Follower)) => "follower",
-        // Report a local server that does not respond to `srvr` as down: its configuration allows
-        // the command, so it must still be starting.
+        // Report a local ZooKeeper server as down if it does not return its role for the `srvr`
+        // command. Local servers have that command enabled, so this one must still be starting.
         Some(Ok(ZooKeeperMode::Undisclosed)) if local.is_some() => "down",
         Some(Ok(ZooKeeperMode::NotServing) | Err(_)) => "down",
         Some(Ok(ZooKeeperMode::Undisclosed)) | None => "unknown",

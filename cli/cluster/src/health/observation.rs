@@ -36,7 +36,8 @@ pub(super) struct Observation {
     /// `zookeeper.connect` of an Apache Kafka broker.
     pub kafka_ensemble: Option<String>,
     pub zookeeper: Responses<ZooKeeperMode>,
-    /// The resolved server addresses of each ZooKeeper connect string that has a single host name.
+    /// For each ZooKeeper connect string with a single host name, the server addresses that the
+    /// name resolves to.
     pub resolved_ensembles: BTreeMap<String, Vec<String>>,
     pub view: Option<View>,
     /// `min.insync.replicas` of the topics that have under-replicated partitions.
@@ -50,7 +51,8 @@ pub(super) struct Local {
     pub mode: String,
     pub servers: BTreeMap<ServerId, LocalServer>,
     pub zookeeper_connect: Option<String>,
-    /// Whether the cluster uses its own ZooKeeper servers, or is switching to them.
+    /// Whether the local cluster stores its metadata in ZooKeeper servers that it manages itself,
+    /// or is switching to them.
     pub needs_own_ensemble: bool,
     /// The error to report if a controller's disk is formatted for another cluster.
     pub store_problem: Option<String>,
@@ -75,8 +77,8 @@ pub(super) struct Failure {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listing {
     pub cluster_id: Option<String>,
-    /// The brokers in the response, by ID. Empty if the responding broker never loaded any metadata
-    /// because it refuses to use the metadata store.
+    /// The brokers in the response, by ID. Empty if the responding broker has no metadata because
+    /// it rejected the metadata store.
     pub brokers: BTreeMap<i32, BrokerView>,
     /// The reported controller ID. Meaningful only for Apache Kafka with ZooKeeper, where a broker
     /// is the controller.
@@ -114,7 +116,7 @@ pub(super) struct Configured {
     pub dynamic: BTreeSet<String>,
 }
 
-/// The result of DescribeQuorum, which a broker passes on to the active controller.
+/// The result of sending DescribeQuorum to a broker, which forwards it to the active controller.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Relayed {
     #[default]
@@ -123,7 +125,8 @@ pub(super) enum Relayed {
     /// controllers' state.
     Unsupported,
     Denied,
-    /// DescribeQuorum timed out although the broker responds, so it reaches no active controller.
+    /// DescribeQuorum timed out although the broker responds to other requests, which means that it
+    /// cannot reach an active controller.
     TimedOut,
     Described(QuorumView),
 }

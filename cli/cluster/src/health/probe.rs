@@ -33,8 +33,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 const LATENCY_FACTOR: u32 = 4;
 /// The timeout for fetching all metadata from a server that has just responded.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many brokers receive DescribeQuorum. Any one of them may be partitioned from the
-/// controllers.
+/// The maximum number of brokers to send DescribeQuorum to. Several are asked because any one may
+/// be partitioned from the controllers.
 const RELAYS_MAX: usize = 3;
 /// The maximum number of servers that one health check contacts.
 const SERVERS_MAX: usize = 1000;
@@ -45,7 +45,8 @@ const TOPICS_MAX: usize = 1000;
 #[derive(Debug)]
 pub struct Probe {
     target: Target,
-    /// The brokers that the last probe found, in case the bootstrap servers go down.
+    /// The broker addresses that the previous health check found. They are used if the bootstrap
+    /// servers go down.
     known_brokers: Vec<String>,
     connections: Connections,
     response_timeout: Duration,
@@ -222,8 +223,8 @@ struct Round<'a> {
     seen: Observation,
     asked: BTreeSet<(Role, String)>,
     pending: FuturesUnordered<BoxFuture<'a, Response>>,
-    /// Pending requests to brokers about the quorum. They are dropped once the active controller is
-    /// known.
+    /// Pending DescribeQuorum requests sent through brokers. They are cancelled once the active
+    /// controller is known.
     relays: FuturesUnordered<BoxFuture<'a, Response>>,
     relays_sent: usize,
     /// A broker that has reached the active controller, and so has current metadata.
@@ -327,8 +328,9 @@ impl<'a> Round<'a> {
             }
             Response::ZooKeeper(address, mode) => drop(self.seen.zookeeper.insert(address, mode)),
         }
-        // Trust `zookeeper.connect` only on a broker without DescribeQuorum. After a mode switch, a
-        // Janus broker's file may name an ensemble that is no longer used.
+        // Use a broker's `zookeeper.connect` only if brokers do not support DescribeQuorum, as in
+        // Apache Kafka with ZooKeeper. A Janus broker's config may still name an ensemble that is
+        // unused since a switch to raft mode.
         if matches!(self.seen.relayed, Relayed::Unsupported) {
             self.seen.kafka_ensemble =
                 self.seen.configured.values().find_map(|it| it.zookeeper_connect.clone());
@@ -410,8 +412,8 @@ impl<'a> Round<'a> {
         self.send(Role::Broker, address, request.boxed(), Response::Broker);
     }
 
-    /// Queries a quorum member. A local controller is contacted at its own port, because `address`
-    /// may be that of a proxy.
+    /// Queries a controller that the quorum lists at `address`. Skips a running local controller,
+    /// which is queried at its own port instead, because `address` may be that of a proxy.
     fn ask_member(&mut self, id: i32, address: &str) {
         let local = self.seen.local_server(ServerId::controller(id));
         if local.is_none_or(|it| it.pid.is_none()) {
@@ -436,7 +438,8 @@ impl<'a> Round<'a> {
         if listed.len() != 1 {
             listed.iter().for_each(|address| self.ask_zookeeper(address));
         } else if !self.seen.resolved_ensembles.contains_key(&connect) {
-            // A single DNS name may resolve to all servers of the ensemble.
+            // Resolve the connect string's only host name, because it may stand for all servers of
+            // the ensemble.
             self.seen.resolved_ensembles.insert(connect.clone(), listed.clone());
             self.pending.push(Box::pin(async move {
                 let servers = timeout(limit, servers_behind(&listed[0])).await;
@@ -459,7 +462,8 @@ impl<'a> Round<'a> {
         request: BoxFuture<'a, Result<T, Failure>>,
         wrap: fn(String, Result<T, Failure>) -> Response,
     ) {
-        // Give brokers a longer overall timeout, because each of their round trips has its own.
+        // Give brokers a longer overall timeout, because a broker query takes several round trips,
+        // each with its own timeout.
         let limit = if role == Role::Broker {
             METADATA_TIMEOUT.max(self.response_timeout)
         } else {
@@ -479,9 +483,9 @@ impl<'a> Round<'a> {
         }));
     }
 
-    /// The timeout of the next request. Late requests get as little as half of `response_timeout`,
-    /// so that the whole probe takes about 4/3 of `response_timeout`. If the first broker was slow,
-    /// the timeout is raised, because each request may need to authenticate.
+    /// The timeout of the next request. It shrinks over time to half of `response_timeout`, so that
+    /// the whole health probe takes about 4/3 of `response_timeout`. It is raised if the first
+    /// broker responded slowly, because each request may need to authenticate.
     fn limit(&self) -> Duration {
         let full = self.response_timeout;
         let limit = (full * 4 / 3).saturating_sub(self.start.elapsed()).clamp(full / 2, full);

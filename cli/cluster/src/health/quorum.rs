@@ -55,9 +55,9 @@ impl Controllers {
         let are_reachable = seen.local.is_some()
             || direct.view.is_some()
             || (seen.has_secret && seen.relayed.active().is_none());
-        // Trust a DescribeQuorum response that a broker forwarded from the active controller. If
-        // the response reports a metadata store problem, the broker may be repeating a stale
-        // report, so trust it only when we cannot ask the controllers directly.
+        // Decide whether a DescribeQuorum response that a broker forwarded is current. It must name
+        // an active controller. A response that reports a metadata store problem may be stale, so
+        // it counts only if the controllers cannot be queried directly.
         let is_current = |view: &&QuorumView| {
             view.active.is_some() && (view.store_problem.is_none() || !are_reachable)
         };
@@ -130,7 +130,8 @@ impl Controllers {
         let contact = match contact(&seen.controllers, &endpoint) {
             _ if own.is_some() => Contact::Responding,
             _ if !self.are_reachable => Contact::Unknown,
-            // Another server responds at this address, so treat the controller as down.
+            // Treat the controller as down, because the response from its address came from a
+            // different controller.
             Contact::Responding => Contact::Refused,
             _ if local.is_some_and(|it| it.pid.is_none()) => Contact::Refused,
             contact => contact,
@@ -178,8 +179,9 @@ impl Controllers {
     }
 }
 
-/// Whether a controller lists itself with the directory ID that the quorum has for it. False after
-/// a disk replacement, because no leader replicates the voter set to the new disk.
+/// Whether a controller's own DescribeQuorum response lists it with the same directory ID as the
+/// quorum does. False after its disk was replaced, because the leader does not replicate the voter
+/// set to the new disk.
 fn knows_its_membership(own: &DescribeQuorumReply, member: &ControllerView) -> bool {
     let itself = own.members.iter().find(|it| it.id == own.answered_by);
     own.mode != RAFT || itself.map(|it| &it.directory_id) == member.directory_id.as_ref()

@@ -32,7 +32,8 @@ enum Access {
 #[derive(Clone, Debug)]
 struct World {
     mode: Mode,
-    /// The failed servers: `Refused` if killed, `Silent` if hung.
+    /// The failed servers, and how each appears to the health probe: `Refused` if killed, `Silent`
+    /// if hung.
     faults: BTreeMap<ServerId, Contact>,
 }
 
@@ -171,7 +172,8 @@ impl World {
         (address(server), self.faults.get(&server).map_or(Ok(response), |it| failure(*it)))
     }
 
-    /// Simulates a health probe, which sees only what `access` allows.
+    /// Simulates the responses that a health probe collects with the given kind of `access` to the
+    /// cluster.
     fn observe(&self, access: Access) -> Observation {
         let mut seen = Observation {
             local: (access == Access::Local).then(|| self.local()),

@@ -1,7 +1,7 @@
 //! Finds Java and ZooKeeper on this machine.
 //!
-//! `find-zookeeper.sh` does the same on the hosts of a deployment, where it also skips a Java that
-//! the systemd unit cannot use. The tests compare the two.
+//! `find-zookeeper.sh` runs the same search on the hosts of a deployment, but also skips Java
+//! installations that the systemd unit cannot use. The tests check that both searches agree.
 
 use std::cmp::Reverse;
 use std::env;
@@ -154,8 +154,8 @@ impl Search {
     }
 
     /// Returns the ZooKeeper installation named in the file `record`, or searches for one if the
-    /// file is missing. A server must keep its installation, because ZooKeeper 3.8.0 silently skips
-    /// transactions in the logs of later versions.
+    /// file is missing. A server must always restart with the same installation, because ZooKeeper
+    /// 3.8.0 silently skips transactions in logs written by later versions.
     pub(crate) fn recorded_zookeeper(&self, record: &Path) -> Result<ZooKeeper, NotFound> {
         let Ok(home) = fs::read_to_string(record) else { return self.zookeeper() };
         let home = home.trim_end_matches('\n');
@@ -181,8 +181,8 @@ impl Search {
         }
     }
 
-    /// Finds an installation directory by looking up its `bin/` script on the `PATH`, following
-    /// symlinks.
+    /// Finds an installation directory by looking up `script` on the `PATH` and following symlinks
+    /// to the `bin/` directory that contains it.
     fn home_of(&self, script: &str) -> Location {
         let found = self.path().into_iter().map(|it| it.join(script)).find(|it| is_executable(it));
         let home = found.and_then(|it| Some(it.canonicalize().ok()?.ancestors().nth(2)?.into()));

@@ -1,8 +1,8 @@
-//! The lists of groups, transactions, users and ACLs: filtered, bounded, and explicit about what is
-//! missing.
+//! The console's lists of groups, transactions, users and ACLs. Each list is filtered, limited in
+//! length, and reports why it may be incomplete.
 //!
-//! They are requested only while a page shows them. Brokers omit what a principal may not describe
-//! without an error, so a list also says when that may have happened.
+//! A list is fetched only while a page shows it. Brokers silently omit entries that the principal
+//! may not describe, so a list also reports when that may have happened.
 
 mod access;
 mod groups;
@@ -18,7 +18,8 @@ use crate::layout::Layout;
 use crate::links::{AnyLink, Links};
 use crate::observe::{Observer, now_ms};
 
-/// The maximum number of rows per response. Users narrow the filter to see the others.
+/// The maximum number of rows per response. To see further rows, users must narrow the search
+/// filter.
 const ROWS_MAX: usize = 200;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -82,8 +83,9 @@ impl Gap {
         Self::new(GapKind::Failed, format!("Cannot {action}: {error}."))
     }
 
-    /// Reports offline partitions of a coordinator's topic, because no broker lists their groups or
-    /// transactions.
+    /// Returns a warning that the list may be incomplete if `topic`, a coordinator's internal
+    /// topic, has offline partitions. No broker lists the groups or transactions that those
+    /// partitions store.
     fn without_coordinator(layout: &Layout, topic: &str, things: &str) -> Option<Self> {
         let partitions = &layout.topics.get(topic)?.partitions;
         let offline = partitions.iter().filter(|it| it.leader.is_none()).count();

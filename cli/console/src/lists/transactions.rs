@@ -1,5 +1,5 @@
-//! Transactional IDs, those with an open transaction first, and the search for hanging
-//! transactions.
+//! Lists transactional IDs for the console, starting with those that have an open transaction, and
+//! finds hanging transactions.
 
 use anyhow::Result;
 use client::transactions::OpenTransaction;
@@ -30,7 +30,8 @@ struct TransactionRow {
     state: String,
     coordinator: i32,
     producer_id: i64,
-    /// The producer epoch. Like the fields below, empty if DescribeTransactions failed for this ID.
+    /// The producer epoch. It is unset, like the timeout, start time and partitions, if
+    /// DescribeTransactions failed for this ID.
     producer_epoch: Option<i16>,
     timeout_ms: Option<i32>,
     /// The start time of the open transaction.

@@ -1,4 +1,4 @@
-//! The rules for brokers, their disks and their partitions.
+//! The health check rules for brokers, their disks and their partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +25,8 @@ impl Rules<'_> {
         };
         let down = ids(&is_down);
         if down.len() == status.brokers.len() {
-            // Skip this finding for a remote cluster with a metadata store problem: its brokers may
-            // be running, but return an empty broker list.
+            // Do not report "no broker is running" for a remote cluster with a metadata store
+            // problem. Its brokers may be running and just return an empty broker list.
             if status.is_local || status.store_problem.is_none() {
                 self.add(Failing, Subject::Brokers, "no broker is running");
             }
@@ -73,9 +73,9 @@ impl Rules<'_> {
         ] {
             self.add_servers(Degraded, Subject::Brokers, &ids, verbs);
         }
-        // Find the brokers that cannot be checked for a shutdown caused by a full disk. Before
-        // Janus 0.3.0, only the controllers' metadata shows such a shutdown, and a missing broker
-        // epoch means that we could not read that metadata.
+        // Find the brokers whose full-disk status is unknown. Brokers before Janus 0.3.0 do not
+        // report that they are shutting down for a full disk, so only the controllers' metadata
+        // shows it. A missing broker epoch means that this metadata could not be read.
         let unreported = ids(&|it| {
             it.state == BrokerState::Running
                 && it.epoch.is_none()
@@ -138,8 +138,9 @@ impl Rules<'_> {
         };
         let lost = seen.bootstrap.iter().filter(|it| contact(&seen.brokers, it).is_lost());
         let unknown = Vec::from_iter(lost.clone().filter(|it| !is_known(it)));
-        // Warn only if more bootstrap addresses than known brokers are unreachable. Otherwise the
-        // unknown addresses may be aliases of brokers that are already reported.
+        // Warn only if there are more unreachable bootstrap addresses than unreachable known
+        // brokers. Otherwise the unknown addresses may be aliases of brokers that are already
+        // reported.
         let reported = status.brokers.iter().filter(|it| it.contact != Contact::Responding).count();
         if unknown.is_empty() || status.brokers.is_empty() || lost.count() <= reported {
             return;
@@ -272,8 +273,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Reports brokers that block a leader election until an operator acts, because their replicas
-    /// are offline or may hold committed records that the other replicas lack.
+    /// Reports brokers that block a leader election until an operator intervenes. Such a broker's
+    /// replica is offline, or may hold committed records that the other replicas lack.
     pub(super) fn blocked_elections(&mut self) {
         let seen = self.seen;
         let Some(view) = &seen.view else { return };

@@ -1,4 +1,4 @@
-//! The rules for the metadata store, the ZooKeeper ensemble and the controllers.
+//! The health check rules for the metadata store, the ZooKeeper ensemble and the controllers.
 
 use client::words::{list, plural};
 
@@ -32,8 +32,8 @@ impl Rules<'_> {
         let of_role = |role: &'static str| servers.iter().filter(move |it| it.role == role);
         let (all, needed) = (servers.len(), servers.len() / 2 + 1);
         let (down, unknown) = (of_role("down").count(), of_role("unknown").count());
-        // An external connect string may list only some servers, so check for a majority only in
-        // the local cluster's own ensemble.
+        // Check for a ZooKeeper majority only if the local cluster manages the ensemble. The
+        // connect string of an external ensemble may list only some of its servers.
         let is_own = self.seen.local.as_ref().is_some_and(|it| it.needs_own_ensemble);
         if down == all || (is_own && all - down < needed) {
             let up = servers.iter().filter(|it| it.contact == Contact::Responding).count();
@@ -115,8 +115,8 @@ impl Rules<'_> {
                  lost, run `janus quorum recover`"
             ),
         };
-        // A controller may be active without a majority, because it steps down only after a
-        // timeout.
+        // Use a different message if a controller is still active. It steps down only after a
+        // timeout, so it may briefly be active without a majority.
         let summary = match status.controller {
             Some(_) => "the controllers have no majority",
             None => "no controller is active",
@@ -212,7 +212,8 @@ impl Rules<'_> {
                 self.skip(Subject::ZooKeeper, "the metadata store was not checked", detail);
             }
             Relayed::Unsupported => {}
-            // In raft mode, the leader's last fetch times already show which voters are alive.
+            // In raft mode, the controllers count as checked, because the last fetch times in the
+            // DescribeQuorum response show which voters are alive.
             Relayed::Described(view) if view.has_fetch_times() => {
                 if !self.controllers.are_reachable && seen.has_secret {
                     self.skip(

@@ -51,7 +51,8 @@ pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &Contr
     }
     let uncompared = rules.uncompared();
     let Rules { mut reasons, unchecked, .. } = rules;
-    // The sort is stable, so that a cause comes before its effects.
+    // Sort the findings by descending severity. The sort is stable, so within a severity each cause
+    // stays before its effects.
     reasons.sort_by_key(|it| Reverse(it.severity));
     status.health = reasons.first().map_or(Healthy, |it| it.severity);
     status.problems = reasons.iter().map(ToString::to_string).collect();

@@ -10,7 +10,7 @@ use crate::health::Health::Healthy;
 use crate::health::{Subject, Unchecked};
 use crate::state::{Role, ServerId};
 
-/// The servers that have each value of one key.
+/// For one config key, maps each value to the servers that have it.
 type Holders = BTreeMap<String, Vec<ServerId>>;
 
 impl Rules<'_> {
