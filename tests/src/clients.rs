@@ -39,7 +39,8 @@ pub fn kcat(words: &str) -> Program {
     Program::new("kcat").words(words)
 }
 
-/// A tool of Apache Kafka by the name of its script, from the jars in `KAFKA_CLIENTS_LIBS`.
+/// Builds the command for an Apache Kafka tool, given its script name. It runs from the jars in
+/// `KAFKA_CLIENTS_LIBS`.
 pub fn kafka_tool(script: &str, words: &str) -> Program {
     let (_, class) = TOOLS
         .iter()
@@ -80,8 +81,8 @@ impl JavaClient {
 fn java(directory: Option<&Path>) -> Program {
     let libs = path_of("KAFKA_CLIENTS_LIBS", "kafka-4.3.0/libs");
     assert!(libs.is_dir(), "no jars of Apache Kafka in {}; run `make tools-test`", libs.display());
-    // The class data archive from `make tools-test`. It is optional, and the JVM must not log that
-    // it is missing.
+    // Use the JVM class data archive that `make tools-test` builds, for a faster startup. It is
+    // optional, so JVM logging is disabled below to avoid a warning if it is missing.
     let classes = libs.with_file_name("classes.jsa");
     Program::new("java")
         // A tool runs for about a second, too short for optimizing JIT compilation to pay off.
@@ -92,7 +93,8 @@ fn java(directory: Option<&Path>) -> Program {
         .argument(std::env::join_paths([&*libs.join("*")].into_iter().chain(directory)).unwrap())
 }
 
-/// A script of `tests/python`, with the Python of `JANUS_PYTHON`.
+/// Builds the command that runs a script in `tests/python` with the interpreter that `JANUS_PYTHON`
+/// names.
 pub fn python(script: &str, words: &str) -> Program {
     let python = path_of("JANUS_PYTHON", "python/bin/python");
     assert!(python.is_file(), "no Python in {}; run `make tools-test`", python.display());

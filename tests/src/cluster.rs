@@ -13,19 +13,20 @@ use tempfile::TempDir;
 
 use crate::{Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, python, report};
 
-/// Tests start all members of a group at once, so the initial rebalance needs no delay.
+/// A setting that disables the initial group rebalance delay, which is not needed because tests
+/// start all members at once.
 const QUICK: [&str; 1] = ["group.initial.rebalance.delay.ms=0"];
 
-/// Timeout settings so long that a slow machine causes no fencing or election. A killed server is
-/// detected without these timeouts.
+/// Timeout settings long enough that a slow test machine causes no fencing or election. They do not
+/// slow down failover tests, because a killed server is detected without waiting for a timeout.
 const LONG_TIMEOUTS: [&str; 3] = [
     "broker.session.timeout.ms=18000",
     "zookeeper.session.timeout.ms=18000",
     "controller.quorum.election.timeout.ms=3000",
 ];
 
-/// A pseudo-setting that keeps the timeouts of `janus up`, for tests that wait for a session or
-/// election timeout.
+/// A marker to pass among a test cluster's settings. It keeps the short default timeouts of `janus
+/// up`, for tests that wait for a session or election timeout.
 pub const SHORT_TIMEOUTS: &str = "short timeouts";
 
 /// A setting for tests that inject ZooKeeper faults: three servers instead of one.
@@ -74,8 +75,8 @@ pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     }
 }
 
-/// Like [`with_cluster`], for slow broker-only tests without faults. Runs only in raft mode, except
-/// under `make soak`.
+/// Like [`with_cluster`], for slow tests that inject no faults and do not depend on the metadata
+/// mode. Runs only in raft mode, except under `make soak`.
 pub fn with_any_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_wanted).take(crate::sized(1, 2)) {
         with_cluster_in(mode, settings, &test);
@@ -94,8 +95,8 @@ pub fn with_cluster_of(release: &Path, settings: &[&str], test: impl Fn(&Cluster
     }
 }
 
-/// Runs a test on the cluster that an earlier version left behind in `tests/fixtures`, in every
-/// mode. All its servers were killed at once.
+/// Runs a test in every mode on a cluster started from the data of an earlier version, in
+/// `tests/fixtures`. That data was captured after killing all servers at once.
 pub fn with_old_cluster(version: &str, test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_wanted) {
         judge(Instant::now(), Cluster::unpack(mode, version), &test);
@@ -125,9 +126,9 @@ pub(crate) fn is_wanted(mode: &Mode) -> bool {
         || std::env::var_os("JANUS_TEST_MODE").is_none()
 }
 
-/// The base port of the next cluster. A cluster that is down for a moment must find its ports free
-/// again, so concurrent tests start from different blocks, and none from a block of
-/// `janus up --port 0`.
+/// The base port of the next test cluster. Concurrent tests use different port ranges, which also
+/// differ from those of `janus up --port 0`, so that a cluster finds its ports free after a
+/// restart.
 fn next_port() -> u16 {
     static CLUSTERS: AtomicU16 = AtomicU16::new(0);
     let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |it| it.parse().unwrap());
@@ -184,7 +185,8 @@ impl Cluster {
                         // limit.
                         text += "\nlog.retention.ms=-1\n";
                         for setting in LONG_TIMEOUTS {
-                            // Turn the old value into a comment: a duplicate key is an error.
+                            // Override the setting and comment out its old value, because a
+                            // duplicate key is a config error.
                             let key = setting.split('=').next().unwrap();
                             text = text.replace(&format!("\n{key}="), &format!("\n{setting}\n#"));
                         }
@@ -248,12 +250,12 @@ impl Cluster {
         kcat(&format!("-b {} {words}", self.bootstrap))
     }
 
-    /// A tool of Apache Kafka: `SCRIPT --bootstrap-server BOOTSTRAP WORDS`
+    /// Builds the command for an Apache Kafka tool: `SCRIPT --bootstrap-server BOOTSTRAP WORDS`.
     pub fn kafka_tool(&self, script: &str, words: &str) -> Program {
         kafka_tool(script, &format!("--bootstrap-server {} {words}", self.bootstrap))
     }
 
-    /// A script of `tests/python`: `SCRIPT BOOTSTRAP WORDS`
+    /// Builds the command for a script in `tests/python`: `SCRIPT BOOTSTRAP WORDS`.
     pub fn python(&self, script: &str, words: &str) -> Program {
         python(script, &format!("{} {words}", self.bootstrap))
     }
@@ -329,7 +331,7 @@ impl Cluster {
         eventually("a controller is active", || self.status()["controller"]["id"].as_i64())
     }
 
-    /// The process of a broker, as `janus start` starts it.
+    /// Builds the `janus-broker` command that `janus start` would run for this broker.
     pub fn broker_process(&self, broker: i64) -> Program {
         let properties = self.data().join(format!("broker-{broker}")).join("server.properties");
         Program::new(binaries().join("janus-broker")).argument(properties)
@@ -363,8 +365,9 @@ impl Drop for Cluster {
             eprintln!("what is left of it: {}", self.folder().display());
         }
         if !keep {
-            // Kill the servers: the logs have been checked, and a graceful shutdown takes seconds.
-            // Ignore the status, which is a failure if no server runs.
+            // Kill the servers instead of stopping them: their logs have been checked, and a
+            // graceful shutdown takes seconds. Ignore the exit status, because the command fails if
+            // no server is running.
             self.janus("kill all").run();
         }
         let down = self.janus(if keep { "down" } else { "down --wipe --yes" }).run();

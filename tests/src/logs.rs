@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// Lines of every server's log that a failed test shows.
+/// How many of the last lines of each server's log a failed test prints.
 const TAIL_LINES: usize = 25;
 
 /// A server that logs the same message more often than this is assumed to be stuck in a loop.

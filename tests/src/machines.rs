@@ -38,7 +38,8 @@ const INSIDE: &str = "JANUS_TEST_INSIDE";
 /// outside it.
 const MEMORY: &str = "machines";
 
-/// A marker file that proves that the inner process found and started the test.
+/// The name of a marker file. The process inside the namespaces creates it to prove that it found
+/// and started the test.
 const STARTED: &str = "started";
 
 /// The machines that a cluster begins with.
@@ -47,7 +48,8 @@ const MACHINES: [usize; 3] = [1, 2, 3];
 /// A machine that joins later.
 pub const FOURTH_MACHINE: usize = 4;
 
-/// A range reserved for documentation (RFC 5737), so no real host uses it.
+/// The test machines' IP prefix. It is reserved for documentation (RFC 5737), so no real host uses
+/// it.
 const NETWORK: &str = "192.0.2";
 
 /// Where a machine's deployment files are copied to.
@@ -57,8 +59,9 @@ const COPIED: &str = "/srv/janus";
 /// have no systemd.
 const SYSTEMCTL: &str = "#!/bin/sh\necho \"$*\" >>/srv/systemctl\n";
 
-/// `sh -c SANDBOX sh ROOT PATHS COMMAND...` leaves only these paths writable, like
-/// `ProtectSystem=strict`. Without paths, everything stays writable.
+/// A shell script, run as `sh -c SANDBOX sh ROOT PATHS COMMAND...`. It runs COMMAND in a chroot in
+/// which only PATHS and `/tmp` are writable, like `ProtectSystem=strict`. If PATHS is empty,
+/// everything stays writable.
 const SANDBOX: &str = r#"
 root=$1
 for path in /tmp $2; do [ ! -e "$root$path" ] || mount --rbind "$root$path" "$root$path"; done
@@ -141,8 +144,8 @@ pub struct Machines {
     pub mode: Mode,
     /// `HOST:PORT,...` of the brokers.
     pub bootstrap: Bootstrap,
-    /// The test's directory. The process outside the namespaces removes it, as it sees no mounts
-    /// there.
+    /// The test's directory. The parent process outside the namespaces removes it, because the
+    /// mounts in it are not visible to that process.
     folder: PathBuf,
     secure: bool,
     servers: RefCell<BTreeMap<(usize, String), Child>>,
@@ -340,7 +343,8 @@ impl Machines {
         let systemctl = root.join("usr/local/bin/systemctl");
         fs::write(&systemctl, SYSTEMCTL).unwrap();
         run(&format!("chmod 755 {}", systemctl.display()));
-        // Make `sleep` a no-op: units start only after a script has ended, so waiting is useless.
+        // Make `sleep` a no-op on the machine. The fake `systemctl` starts units only after a
+        // script has ended, so waiting for them in the script is useless.
         run(&format!("ln -sf /bin/true {}/usr/local/bin/sleep", root.display()));
     }
 
@@ -433,8 +437,8 @@ impl Machines {
     pub fn stop_unit(&self, number: usize, unit: &str) {
         let key = (number, unit.to_owned());
         let mut child = self.servers.borrow_mut().remove(&key).unwrap();
-        // `ip`, `chroot` and `setpriv` exec the server. It has not been reaped, so its pid cannot
-        // have been reused.
+        // Signal the child directly, because `ip`, `chroot` and `setpriv` exec the server under the
+        // same pid. The child has not been reaped, so its pid cannot have been reused.
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         eventually("the unit stops", || child.try_wait().unwrap());
     }
@@ -473,8 +477,8 @@ impl Machines {
         eventually("a server of the ensemble leads", || MACHINES.into_iter().find(leads))
     }
 
-    /// Waits until every ZooKeeper server has rejoined the quorum. If the next one is stopped
-    /// earlier, Debian 12's ZooKeeper may lose committed transactions (ZOOKEEPER-4785).
+    /// Waits until every ZooKeeper server has rejoined the quorum. If another server is stopped
+    /// before that, Debian 12's ZooKeeper may lose committed transactions (ZOOKEEPER-4785).
     pub fn wait_for_the_ensemble(&self) {
         let takes_part = |number: usize| describe_zookeeper(number).contains("Mode: ");
         eventually("the ensemble is whole", || MACHINES.into_iter().all(takes_part).then_some(()));

@@ -9,14 +9,16 @@ use crate::{Program, eventually};
 
 const GENERATED: &str = "<!-- generated below this line; see CONTRIBUTING.md -->\n";
 
-/// Makes the commands print what they print on a terminal, all of it to stdout.
+/// A shell prelude that makes the manual's commands print as they would on a terminal, with stderr
+/// redirected to stdout.
 const TERMINAL: &str = r#"
 janus() { command janus --output table "$@"; }
 exec 2>&1
 set -euo pipefail
 "#;
 
-/// The units of times and sizes, which vary with the number.
+/// The time and size units that are masked together with their numbers when outputs are compared,
+/// because the unit depends on the value.
 const UNITS: [&str; 7] = ["ms", "s", "B", "KiB", "MiB", "GiB", "TiB"];
 
 /// The length of a cluster, topic or directory id.
@@ -71,13 +73,15 @@ pub fn code_blocks(page: &str, language: &str) -> Vec<String> {
     blocks
 }
 
-/// An `sh` block, and the output that the `text` block after it shows.
+/// A shell example in the manual: an `sh` code block, and its expected output from the `text` block
+/// after it.
 ///
-/// Every shown line must occur in the real output, in any order, apart from its numbers, ids and
-/// paths. `...` stands for omitted text. The commands must fail if the shown output starts with
+/// Every expected line must occur in the real output, in any order, ignoring numbers, ids and
+/// paths. `...` stands for omitted text. The commands must fail if the expected output starts with
 /// `error:` or `failing:`, and succeed otherwise.
 ///
-/// A block that is fenced as `sh eventually` is safe to repeat, and runs until all of that holds.
+/// A block that is fenced as `sh eventually` is safe to repeat, and is retried until these checks
+/// pass.
 #[derive(Debug)]
 pub struct Example {
     /// The nearest Markdown heading above the example.
@@ -123,8 +127,8 @@ impl Example {
         self.expect(shell, &self.shown)
     }
 
-    /// Runs the example without comparing its output, for a mode other than the one that the page
-    /// shows.
+    /// Runs the example without checking its output. Use it when the cluster's metadata mode
+    /// differs from the one in the manual's sample output.
     pub fn run(&self, shell: impl Fn() -> Program) -> String {
         if self.fails() { String::new() } else { self.expect(shell, "") }
     }
@@ -196,7 +200,7 @@ fn mask_word(word: &str) -> String {
     masked
 }
 
-/// A heading with a table, or nothing if there are no rows.
+/// Formats a Markdown heading and table. Returns an empty string if there are no rows.
 pub fn table<const N: usize>(
     title: &str,
     columns: [&str; N],

@@ -14,7 +14,8 @@ use tokio::io::AsyncWriteExt;
 /// The default timeout, long enough for a busy machine.
 const LIMIT_DEFAULT: Duration = Duration::from_secs(120);
 
-/// Polling backs off up to this interval: most polls start a process.
+/// The maximum interval between two polls of a condition. Polling backs off to it, because most
+/// polls start a process.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// The first interval between two polls of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -298,7 +299,8 @@ pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// A number of repetitions or a size: `soak` under `make soak`, otherwise `quick`.
+/// Selects a test's size or repetition count: returns `soak` in a long soak run (`make soak`), and
+/// `quick` otherwise.
 pub fn sized(quick: usize, soak: usize) -> usize {
     if std::env::var_os("JANUS_SOAK").is_some() { soak } else { quick }
 }

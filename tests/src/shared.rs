@@ -1,4 +1,5 @@
-//! Runs tests without faults one after another on one cluster, which is emptied after each.
+//! Runs test cases that inject no faults one after another on a shared cluster, whose topics and
+//! groups are deleted after each case.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;

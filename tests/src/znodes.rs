@@ -99,7 +99,7 @@ impl Tree {
         self.0.contains_key(path)
     }
 
-    /// The paths and the JSON of the states of all partitions.
+    /// The path and JSON contents of every partition state znode.
     pub fn states(&self) -> impl Iterator<Item = (&str, Value)> {
         let states = self.0.iter().filter(|(path, _)| path.ends_with("/state"));
         states.map(|(path, znode)| (path.as_str(), serde_json::from_slice(&znode.data).unwrap()))
@@ -187,8 +187,8 @@ pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTree
     found
 }
 
-/// Whether to report this path as missing from `shape`: only if its parent exists there, and it is
-/// not an array element.
+/// Whether to report this znode or JSON field as missing from `shape`. It is reported only if
+/// `shape` has its parent, and array elements are never reported.
 fn is_expected((path, names): &JsonPath, shape: &Shape) -> bool {
     match (names.split_last(), path.rsplit_once('/')) {
         (Some((name, above)), _) => {

@@ -310,7 +310,8 @@ fn records_are_removed_only_with_a_reason() {
     nothing("go through broker/log/src/removal.rs", found);
 }
 
-/// Ad hoc code that replaces a file tends to omit the fsync of the file or of its directory.
+/// Files must be replaced through the `atomic-file` crate, because ad hoc code tends to omit the
+/// fsync of the file or of its directory.
 #[test]
 fn files_are_replaced_only_through_atomic_file() {
     let mut unused: Vec<&str> = RENAMES.iter().map(|(file, _)| *file).collect();
@@ -360,7 +361,8 @@ fn every_goldenscript_shows_something() {
     let mut seen = 0;
     for path in files().filter(|path| path.contains("/tests/scripts/")) {
         let text = std::fs::read_to_string(root().join(&path)).unwrap();
-        // A goldenscript block has commands, a `---` line, and their output.
+        // Check that at least one block of the script has output. In a goldenscript file, a `---`
+        // line separates each block's commands from their output.
         let shown = text
             .split("---\n")
             .skip(1)
@@ -390,7 +392,8 @@ fn only_test_programs_enable_mutants() {
     nothing("a shipped program must not be able to enable a mutant", calls);
 }
 
-/// `test = false` and `autotests = false` save linking, and would silently skip a new test.
+/// Checks that every test is compiled into some test binary. Crates set `test = false` and
+/// `autotests = false` to save link time, which would silently skip a new test.
 #[test]
 fn every_test_is_in_a_test_program() {
     let metadata = cargo("metadata --format-version=1 --no-deps");
@@ -418,7 +421,8 @@ fn every_test_is_in_a_test_program() {
     nothing("these tests never run", skipped.into_iter());
 }
 
-/// The patched crates implement only what the ZooKeeper client needs.
+/// Checks that no other crate depends on the patched dependencies of the ZooKeeper client, because
+/// they implement only what that client needs.
 #[test]
 fn patched_crates_have_no_other_dependents() {
     for (patched, dependent) in [

@@ -1,4 +1,5 @@
-//! Counts which fault families, faults and recovery code paths the simulation runs have covered.
+//! Counts which faults, fault families (groups of generated scenarios) and recovery code paths the
+//! simulation runs have covered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};

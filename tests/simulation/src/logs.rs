@@ -17,13 +17,13 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::system_calls;
 
-/// The log target under which a broker reports why it ended a controller session. Only inconsistent
-/// metadata is logged at ERROR. The mutant `share-every-difference` verifies that this detection
-/// still works.
+/// The log target under which a broker reports why it ended a controller session. An ERROR line
+/// there means that it received inconsistent metadata. The mutant (deliberate bug)
+/// `share-every-difference` verifies that the simulation detects such lines.
 const FOLLOWS_CONTROLLER: &str = "janus_broker::control::session";
 
-/// The log target under which a broker reports a follower that halted instead of truncating
-/// committed records.
+/// The log target under which a broker reports a follower that halted (stopped replicating) instead
+/// of truncating committed records.
 const HALTS: &str = "janus_broker::replica::halted";
 
 static WRONG_METADATA: Mutex<Option<String>> = Mutex::new(None);
@@ -59,8 +59,8 @@ pub fn wrong_metadata() -> Option<String> {
     WRONG_METADATA.lock().expect("nothing panics while it holds the lock").clone()
 }
 
-/// The partitions, as `TOPIC-INDEX`, for which a broker has logged a halted follower since the last
-/// call.
+/// The partitions, as `TOPIC-INDEX`, for which a broker has logged since the last call that a
+/// follower stopped replicating to keep committed records.
 pub fn take_halted() -> Vec<String> {
     std::mem::take(&mut HALTED.lock().expect("nothing panics while it holds the lock"))
 }

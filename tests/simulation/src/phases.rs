@@ -1,8 +1,8 @@
-//! Checks how `janus lab` splits a failover into phases: a delay injected into one step must show
-//! in that phase alone.
+//! Checks how `janus lab` splits a failover into phases: a delay injected into one phase must be
+//! attributed to that phase alone.
 //!
-//! Each failover runs with and without the delay. The delay is a real fault, such as a frozen
-//! process, so the servers do not know which phase it is meant for.
+//! Each failover runs with and without the delay. The delay is caused by a real fault, such as a
+//! frozen process, so it does not depend on the servers' own instrumentation.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -48,8 +48,8 @@ struct Failover {
     events: Vec<Recorded>,
 }
 
-/// Returns whether only `planted`, the failover phase with the injected delay, took longer, and a
-/// description of each phase's change.
+/// Compares a failover with and without an injected delay. Returns whether only `planted`, the
+/// delayed phase, took longer, and a description of each phase's change.
 pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
     let growth = Phase::ALL.map(|it| (it, (delayed.us(it) as i64 - plain.us(it) as i64) / 1000));
     let is_expected = |(phase, ms): &(Phase, i64)| match *phase == planted {
@@ -159,8 +159,9 @@ impl Failover {
         assert!(self.run(WAIT_MAX, done), "the cluster made no progress");
     }
 
-    /// Runs the cluster until `done` or for `time`, collecting events. All simulated servers share
-    /// one event recorder, so it is read each time a process yields.
+    /// Runs the cluster until `done` returns true or `time` elapses, and collects the recorded
+    /// events. All simulated servers share one event recorder, so it is read each time a process
+    /// yields.
     fn run(&mut self, time: Time, done: impl Fn(&[Recorded]) -> bool) -> bool {
         let brokers = self.cluster.layout.broker_nodes();
         self.cluster.world.run_until(time, || {

@@ -103,8 +103,8 @@ impl Play {
         }
         self.faults = Faults::new(&self.history, began.get().unwrap_or_default(), foreign);
         self.go_through(&finished);
-        // Check for permitted data loss once more: the clients' last step may have been a
-        // reassignment that removed a batch's only intact replica.
+        // Check once more for data loss that the durability guarantee does not cover: the clients'
+        // last step may have been a reassignment that removed a batch's only intact replica.
         self.faults.review_losses(&self.cluster, &mut self.evidence.borrow_mut());
         if self.is_broken() {
             return;
@@ -153,8 +153,8 @@ impl Play {
         self.cluster.world.start(node, async move { operator.follow(runbook, controllers).await });
     }
 
-    /// Starts the clients. The returned cells receive their start time, and whether all have
-    /// finished.
+    /// Starts the simulated clients. Returns two cells that are set later: the time at which the
+    /// clients began their steps, and whether all have finished.
     fn start_clients(&mut self) -> (Rc<Cell<Option<Time>>>, Rc<Cell<bool>>) {
         let (began, finished) = (Rc::new(Cell::new(None)), Rc::new(Cell::new(false)));
         let (tell_began, tell_finished) = (began.clone(), finished.clone());
@@ -286,8 +286,8 @@ impl Play {
     /// Within [`HANDOVER_MAX`], a leader or active controller that is partitioned from the brokers
     /// must be replaced, and a broker that gets no controller responses must be fenced.
     fn check_isolated(&self) {
-        // After a mode switch, the new controller restarts all broker sessions, and leaders'
-        // timeouts restart too.
+        // Skip the check shortly after a mode switch, which restarts all broker session timeouts
+        // and the partition leaders' timeouts.
         if now() <= self.cluster.metadata.switched_at() + HANDOVER_MAX {
             return;
         }
@@ -337,8 +337,8 @@ impl Play {
         }
     }
 
-    /// Checks that an isolated broker has lost its leaderships, and that other leaders do not wait
-    /// for it.
+    /// Checks that a broker isolated by a network partition has lost its leaderships, and that
+    /// other leaders have removed it from their ISRs.
     fn check_isolated_broker(&self, isolated: i32, isolated_since: Time) {
         // Exempt the topics written with acks=1: an isolated leader keeps partitions with
         // unreplicated records, because resigning would lose them.

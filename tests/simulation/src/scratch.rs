@@ -10,8 +10,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 const PARENT: &str = "/dev/shm";
 const PREFIX: &str = "janus-history-";
-/// The age at which an unlocked directory counts as abandoned. A newer one may be about to be
-/// locked.
+/// The age at which an unlocked scratch directory counts as abandoned. A newer one may belong to a
+/// run that has not locked it yet.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 static ENTERED: OnceLock<PathBuf> = OnceLock::new();
@@ -51,7 +51,7 @@ impl Drop for Scratch {
     }
 }
 
-/// An unused path for files that a power cut may bring back.
+/// An unused path in which to keep deleted files that a simulated power cut may restore.
 pub fn path_for_removed_files() -> PathBuf {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let name = format!("removed-{}-{}", std::process::id(), COUNT.fetch_add(1, Relaxed));
@@ -59,7 +59,7 @@ pub fn path_for_removed_files() -> PathBuf {
     ENTERED.get().map_or(Path::new("/dev/shm/janus-sim"), PathBuf::as_path).join(name)
 }
 
-/// Removes the directories of workers that were themselves killed.
+/// Removes the scratch directories left behind by worker processes that were killed.
 pub fn remove_abandoned() {
     for entry in std::fs::read_dir(parent()).into_iter().flatten().flatten() {
         let age =

@@ -12,7 +12,8 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     let mut worker = Worker::start(campaign.limits)?;
     let mut failure_of = |history: &History| -> Result<Option<String>, String> {
         let played = campaign.run(&mut worker, "history", history)?;
-        // Compare messages without their numbers, which change as the history shrinks.
+        // Strip the digits from the failure message before it is compared, because offsets and
+        // times change as the scenario shrinks.
         Ok(played.failure().map(|it| it.replace(|c: char| c.is_ascii_digit(), "")))
     };
     let mut history = read_history(file)?;
@@ -28,7 +29,8 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
             }
             runs += 1;
             if failure_of(&less)?.as_ref() == Some(&failure) {
-                // Do not advance `index`: the removal moved the next part to it.
+                // Keep the smaller scenario. Do not advance `index`, which refers to the next part
+                // after the removal.
                 (history, is_shorter) = (less, true);
                 write(file, &history.to_string())?;
             } else {
@@ -41,8 +43,8 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     Ok(())
 }
 
-/// A copy of the scenario with one part, such as a client or fault, removed. `index` numbers the
-/// parts, large ones first. `None` if it is out of range.
+/// Returns a copy of the scenario without the part (such as a client or fault) at `index`, or
+/// `None` if `index` is out of range. Large parts have the lowest indexes.
 fn without(history: &History, index: usize) -> Option<History> {
     let mut left = history.clone();
     let mut index = index;

@@ -8,7 +8,8 @@ use crate::judge::Event;
 use crate::kernel::{MILLISECOND, SECOND};
 use crate::play::Outcome;
 
-/// A longer event log is filtered to the events that are relevant to the violation.
+/// The maximum number of events to print unfiltered. A longer event log is reduced to the events
+/// that are relevant to the violation.
 const EVENTS_MAX: usize = 60;
 
 pub fn tell(name: &str, outcome: &Outcome, took: Duration) -> String {

@@ -49,8 +49,9 @@ enum Stop {
     Crash(ExitStatus),
 }
 
-/// Runs `history` in a fork of this process, and returns whether it passed and what it printed.
-/// Stops it and returns an error if standard input closes, because the campaign has then ended.
+/// Runs `history` (a test scenario) in a fork of this process, and returns whether it passed and
+/// what it printed. If standard input closes, the parent process has finished, so this stops the
+/// fork and returns an error.
 ///
 /// # Safety
 /// This process must have only one thread.
@@ -75,7 +76,7 @@ pub unsafe fn run(
     let mut output = Vec::new();
     let watched = watch(child, reader, &scratch, limits, &mut output);
     let mut status = 0;
-    // SAFETY: the child has not been reaped, so the id is still its own.
+    // SAFETY: the child has not been reaped, so its pid cannot have been reused.
     unsafe {
         if !matches!(watched, Ok(None)) {
             libc::kill(child, libc::SIGKILL);
@@ -99,10 +100,12 @@ pub unsafe fn run(
 
 /// Sets the child's limits, and sends its output to the descriptor `output`.
 fn confine(output: i32) {
-    // Requested logs can be of any length, so they bypass the limit on output.
+    // Exempt stderr from the output limit if `JANUS_LOG` or `JANUS_PACKETS` is set, because those
+    // traces can be of any length.
     let is_traced = ["JANUS_LOG", "JANUS_PACKETS"].iter().any(|it| std::env::var_os(it).is_some());
     let limit = |rlim_cur, rlim_max| libc::rlimit { rlim_cur, rlim_max };
-    // SAFETY: these calls take only numbers, and limits that outlive them.
+    // SAFETY: these calls take only integers, and pointers to `rlimit` values that outlive each
+    // call.
     unsafe {
         libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
         libc::dup2(output, libc::STDOUT_FILENO);

@@ -23,7 +23,8 @@ pub struct Job {
     /// The scenario to run, in the format of `history/text`.
     pub history: String,
     pub mode: Mode,
-    /// The mutant to enable. If `None`, the worker's `JANUS_MISTAKE` applies.
+    /// The mutant (deliberate bug) to enable. If `None`, the worker's `JANUS_MISTAKE` environment
+    /// variable selects it.
     pub mutant: Option<String>,
     /// If set, the worker runs this leader failover with an injected delay instead of the scenario,
     /// and prints the phases' durations as JSON.
@@ -113,7 +114,8 @@ fn run_here(Job { name, history, mode, mutant, plant }: &Job) -> bool {
             .is_ok();
     }
     let started = Instant::now();
-    // On a new thread, the random state that std keeps per thread comes from the seed too.
+    // Run the scenario on a new thread, so that std's per-thread random state is also derived from
+    // the seed.
     let played = std::thread::spawn(move || {
         system_calls::start_over();
         let outcome = play::play(&history, mode);

@@ -1,4 +1,4 @@
-//! Tests that a run always terminates, reports the failing history, and cleans up.
+//! Tests that a simulation run always terminates, reports the failing scenario, and cleans up.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

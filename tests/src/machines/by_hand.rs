@@ -1,4 +1,4 @@
-//! What an operator does to machines that `janus deploy` did not set up.
+//! Helpers that configure test machines manually, as an operator would without `janus deploy`.
 
 use std::fs;
 

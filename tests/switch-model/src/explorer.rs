@@ -18,8 +18,8 @@ pub(crate) trait Model {
     /// Whether the state is healthy. Every state must be able to reach a healthy one without faults
     /// or operator actions.
     fn good(&self, state: &Self::State) -> bool;
-    /// The newest active store generation in `state`. Each mode switch raises it, so it shows how
-    /// many switches the exploration reached.
+    /// The newest generation of an active metadata store in `state`. Each mode switch increments
+    /// the generation, so this shows how many switches the exploration reached.
     fn reached(&self, state: &Self::State) -> u8;
     /// The representative of all states that differ only in process IDs (symmetry reduction).
     fn canonical(&self, state: &Self::State) -> Self::State;
@@ -122,7 +122,8 @@ impl Hasher for Mixer {
 fn explore<M: Model>(model: &M, states_max: usize) -> Explored {
     let started = Instant::now();
     let mut states = States::new();
-    // The `Kind::Program` edges: each state's start index into `targets`, and the target states.
+    // The graph of steps that the servers take on their own (`Kind::Program`), as adjacency lists:
+    // the successors of state `i` are `targets[first[i]..first[i + 1]]`.
     let (mut first, mut targets) = (Vec::<u32>::new(), Vec::<u32>::new());
     let mut steps = 0;
     states.number(model.canonical(&model.initial()), FREE);
@@ -165,7 +166,7 @@ fn explore<M: Model>(model: &M, states_max: usize) -> Explored {
 /// Finds the first state from which the system cannot become healthy by its own steps
 /// (`Kind::Program`).
 fn stuck<M: Model>(model: &M, all: &[M::State], first: &[u32], targets: &[u32]) -> Option<usize> {
-    // Reverse the edges.
+    // Build the reverse graph, to search backward from the healthy states.
     let mut begin = vec![0u32; all.len() + 1];
     targets.iter().for_each(|target| begin[*target as usize + 1] += 1);
     (0..all.len()).for_each(|state| begin[state + 1] += begin[state]);

@@ -1,8 +1,9 @@
 //! Models the leases of two brokers during a mode switch.
 //!
-//! Controller `A` leads the source store, and `T` the target store. A lease and a session both last
-//! three ticks from the same heartbeat. The hazard is that T moves leadership off a broker that
-//! still considers its lease valid, and so acknowledges records that no other replica has.
+//! Controller `A` leads the old metadata store, and controller `T` the new one. A broker's lease
+//! and its session on the controller both last three ticks from the same heartbeat. The hazard is
+//! that `T` moves leadership off a broker that still considers its lease valid. That broker would
+//! acknowledge records that no other replica has.
 
 use std::fmt;
 
@@ -18,7 +19,7 @@ enum Stage {
     Serving,
     /// The old store's controller has stopped accepting metadata changes.
     Frozen,
-    /// The source controller has sent the record that commits the switch.
+    /// The old metadata store's controller has sent the record that commits the mode switch.
     Sent,
     /// The old metadata store has committed the record that hands over to the new store.
     Left,
@@ -29,7 +30,7 @@ enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Fenced {
     No,
-    /// The broker is fenced, but does not know it yet.
+    /// The controller has fenced the broker, but the broker has not received that update yet.
     Unheard,
     Heard,
 }
@@ -45,12 +46,12 @@ struct Broker {
     cut_off: bool,
     /// Whether the broker's lease also requires a live ZooKeeper session.
     needs_ensemble: bool,
-    /// The lease expired. A heartbeat response restores it only if the broker's metadata is up to
-    /// date.
+    /// Whether the broker's lease has expired. A heartbeat response restores it only if the
+    /// broker's metadata is up to date.
     lapsed: bool,
     fenced: Fenced,
-    /// The ticks left in the broker's session with the active controller. `heard` is set once the
-    /// target controller has received its heartbeat.
+    /// The ticks left in the broker's session with the active controller. The next field, `heard`,
+    /// is set once the new metadata store's controller has received a heartbeat from the broker.
     session: u8,
     heard: bool,
 }
@@ -58,28 +59,33 @@ struct Broker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct World {
     stage: Stage,
-    /// The source controller does not know yet whether its switch record was committed.
+    /// Whether the old metadata store's controller is still waiting to learn if the record that
+    /// commits the mode switch was written.
     a_waits: bool,
     brokers: [Broker; BROKERS],
     faults_left: u8,
-    /// Ticks in which a broker had no responding controller.
+    /// The number of ticks during which a broker had no controller that responded to its
+    /// heartbeats.
     gap: u8,
 }
 
 #[derive(Clone, Copy)]
 struct Rules {
-    /// The source controller renews no leases between sending the switch record and learning the
-    /// outcome.
+    /// Whether the old metadata store's controller stops renewing broker leases between sending the
+    /// record that commits the mode switch and learning the outcome.
     a_falls_silent: bool,
-    /// The target controller requires a broker's znode only after that broker's first heartbeat, by
-    /// which time the broker's lease depends on it too.
+    /// Whether the new metadata store's controller requires a broker's znode only after that
+    /// broker's first heartbeat. By then, the broker's own lease also depends on its ZooKeeper
+    /// session.
     t_hears_first: bool,
-    /// The target controller starts every broker with a full session timeout.
+    /// Whether the new metadata store's controller gives every broker a full session timeout when
+    /// it takes over.
     fresh_sessions: bool,
     /// Whether the old store's controller delays the switch until every broker has registered its
     /// znode.
     waits_for_znodes: bool,
-    /// Brokers track their ZooKeeper session's expiry even before their lease depends on it.
+    /// Whether brokers track the expiry of their ZooKeeper session even before their lease depends
+    /// on that session.
     counts_early: bool,
     /// Whether a broker's lease expires if a switch makes it depend on ZooKeeper while the broker
     /// has no live session there.
@@ -228,8 +234,9 @@ impl Model for Leases {
             };
             let active = it.follows_t == (world.stage == Stage::Taken);
 
-            // Renew the lease with a heartbeat. An expired lease stays expired if the response
-            // shows that the broker's metadata is stale, which a deposed controller cannot know.
+            // Renew the broker's lease with a heartbeat. An expired lease stays expired if the
+            // response shows that the broker's metadata is stale. Only the active controller can
+            // detect that; a deposed one cannot.
             if self.is_answered(world, it) {
                 let next = with(&|it| {
                     it.beats = FULL;

@@ -10,7 +10,8 @@ use tests::{
 const MACHINES: [usize; 3] = [1, 2, 3];
 const UNITS: [&str; 2] = ["janus-broker", "janus-controller"];
 
-/// A broker with the config file of broker 1, an empty disk, and these config changes.
+/// Builds the command for a new broker that has an empty disk and broker 1's config file, with
+/// `changes` applied.
 fn copy_of_broker_1(cluster: &Cluster, name: &str, changes: &[(&str, &str)]) -> Program {
     let directory = cluster.folder().join(name);
     let own = [
@@ -208,8 +209,8 @@ fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
         write_and_read(&site, "in ZooKeeper mode\n");
         site.stop();
 
-        // Restart with no controller's own address in its config file, while the first ZooKeeper
-        // server that `zk.test` resolves to hangs.
+        // Restart in a harder setup: no controller's config file has its own address, and the first
+        // ZooKeeper server that `zk.test` resolves to is paused.
         machines.pause_unit(1, "zookeeper");
         site.start("zookeeper.connect=zk.test/janus");
         let status = site.wait_for("zookeeper", "degraded");
@@ -220,8 +221,8 @@ fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
         site.wait_for("raft", "healthy");
         site.stop();
 
-        // Change the addresses again, now that the voters were set by a mode switch and not a
-        // config file.
+        // Change the IP addresses again. This time the raft voters come from a mode switch instead
+        // of a config file.
         write_and_read(&start_at(20), "moved again\n");
     });
 }

@@ -98,8 +98,8 @@ impl Model {
     }
 }
 
-/// The assignment, once all running brokers report the same one. Every partition must have its
-/// minimum ISR.
+/// Returns the replica assignment once all running brokers report the same one. Asserts that every
+/// partition has a leader and its minimum ISR.
 fn assignment(runtime: &Runtime, clients: &mut [Client]) -> Assignment {
     eventually("the brokers agree on the assignment", || {
         let mut views = BTreeSet::new();

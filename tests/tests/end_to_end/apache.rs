@@ -20,7 +20,8 @@ use crate::store_identity::assert_rejected;
 
 const RECORDS: usize = 3000;
 
-/// Settings of Kafka's brokers, which share a small machine with others.
+/// Settings that reduce the resource use of Apache Kafka's brokers, which share a small test
+/// machine.
 const SMALL: [(&str, &str); 5] = [
     ("num.network.threads", "1"),
     ("num.io.threads", "2"),
@@ -38,7 +39,8 @@ pub(crate) fn small(release: KafkaRelease) -> KafkaOptions {
     options
 }
 
-/// If `JANUS_PICTURES` names a directory, a screenshot of every view is saved there.
+/// Checks the web console against an Apache Kafka cluster. If `JANUS_PICTURES` names a directory, a
+/// screenshot of every view is saved there.
 #[test]
 fn the_page_shows_a_cluster_of_apache_kafka() {
     let folder = tempfile::tempdir().unwrap();
@@ -131,8 +133,8 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
         cluster
             .janus(&format!("consume orders --group billing --from-beginning --max {RECORDS}"))
             .success();
-        // Include an unclean shutdown. Stopping all brokers below also leaves partitions without a
-        // leader.
+        // Kill a broker, so that the data that Kafka takes over has been through an unclean
+        // shutdown. Stopping all brokers below also leaves partitions without a leader.
         cluster.kill("broker 1");
         cluster.wait_for_status("the others lead", |status| status["offline"] == 0);
         cluster.json("start broker 1");

@@ -1,4 +1,5 @@
-//! The responses to invalid batches. The same table runs against Apache Kafka.
+//! Tests the broker's responses to invalid record batches. The same test cases also run against
+//! Apache Kafka.
 
 use std::net::TcpStream;
 use std::time::UNIX_EPOCH;
@@ -36,7 +37,8 @@ fn timed(codec: Codec, timestamps: &[i64]) -> Vec<u8> {
     builder.build().unwrap().to_vec()
 }
 
-/// An edited batch of three records, with a matching length and CRC.
+/// Builds a batch of three records, applies `edit` to its bytes, and then recomputes its length and
+/// CRC.
 fn edited(codec: Codec, edit: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut batch = timed(codec, &[now_ms(); 3]);
     edit(&mut batch);

@@ -8,7 +8,8 @@ use tests::with_cluster;
 
 const PARTITIONS: i32 = 3;
 
-/// The number of lines to produce. A third of them must exceed kcat's producer queue.
+/// The number of lines to produce. A third of this number must exceed the capacity of kcat's
+/// producer queue.
 fn line_count() -> usize {
     tests::sized(360_000, 1_000_000)
 }
@@ -18,8 +19,8 @@ fn lines_come_out_as_they_went_in_although_leaders_die() {
     let text = text();
     with_cluster(&[], |cluster| {
         cluster.create_topic("text", PARTITIONS, &[]);
-        // kcat buffers at most 100,000 records, so after a third of the text some are written and
-        // some are in flight.
+        // Feed kcat the text in thirds. It buffers at most 100,000 records, so when a leader is
+        // killed after one third, some records are written and others are still in flight.
         let mut producer = cluster
             .kcat(
                 "-P -E -t text -X acks=all -X enable.idempotence=true -X socket.timeout.ms=3000 \
@@ -78,7 +79,8 @@ fn text() -> String {
         .iter()
         .filter_map(|path| std::fs::read_to_string(path).ok())
         .flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>())
-        // A line is a record here, and kcat splits records only at line feeds.
+        // Skip lines that are very long or contain a carriage return or NUL. Each line becomes one
+        // record, and kcat splits records only at line feeds.
         .filter(|line| !line.contains(['\r', '\0']) && line.len() < 10_000)
         .take(line_count())
         .collect();

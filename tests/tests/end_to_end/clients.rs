@@ -1,4 +1,5 @@
-//! Clients in use today work unchanged: librdkafka in kcat and in Python, kafka-python, Java.
+//! Tests that common Kafka clients work unchanged: librdkafka (in kcat and Python), kafka-python
+//! and Java.
 
 use std::time::Duration;
 

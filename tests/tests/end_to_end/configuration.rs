@@ -82,7 +82,8 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
         );
         assert!(!data.exists(), "a server that refuses its configuration made a directory");
     }
-    // An invalid secret is detected only when its file is read.
+    // Test a cluster secret that is too short separately: a server detects it only when it reads
+    // the secret file.
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "short").unwrap();
     for (role, right) in [(Role::Broker, &broker), (Role::Controller, &controller)] {

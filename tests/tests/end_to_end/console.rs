@@ -12,7 +12,7 @@ use crate::console_fields::{
     check_chart_labels, check_download, check_parsers, check_start_fields,
 };
 
-/// An expression for the page's text.
+/// A JavaScript expression that returns the text of the console page.
 pub(crate) const TEXT: &str = "document.getElementById('main').textContent";
 
 /// Starts the console, and returns its process and URL.
@@ -56,7 +56,8 @@ pub(crate) fn wait_for_row(browser: &Browser, cells: &[&str]) {
     browser.wait_for(&cells.to_string(), &format!("{rows}.some(row => {cells}.every({has_cell}))"));
 }
 
-/// Searches the records of a topic, on its page, for the only one with this text.
+/// Searches for `text` on the console's open topic page, and waits until exactly one record is
+/// found.
 pub(crate) fn search(browser: &Browser, text: &str) {
     browser.evaluate(&format!("(document.getElementById('find').value = {})", Value::from(text)));
     browser.click(".ask button[type=submit]");
@@ -202,7 +203,7 @@ pub(crate) fn foreign_pages_and_uninvited_changes_are_refused(cluster: &Cluster)
     let change = r#"{"change": "delete_topic", "name": "orders"}"#;
     let (status, answer) = http(&host, "POST", "/change", &[], change);
     assert!(status == 422 && answer.contains("--allow-changes"), "{answer}");
-    // A console that listens on all interfaces requires the token.
+    // Check that a console that listens on all interfaces requires its access token.
     let (_open, url) = console(cluster, "--port 0 --listen 0.0.0.0");
     let (place, token) = url.trim_start_matches("http://").split_once("/?token=").unwrap();
     let place = format!("127.0.0.1:{}", place.rsplit(':').next().unwrap());

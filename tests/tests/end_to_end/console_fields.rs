@@ -10,7 +10,8 @@ use crate::console::{contains, fill};
 const NINE: i64 = 1_798_185_600_000;
 const HOUR: i64 = 3_600_000;
 
-/// The results of a function of `input.js` for these texts, or its error messages.
+/// Calls `function` from the console's `input.js` on each of `texts`, and returns each result or
+/// error message.
 fn parse(browser: &Browser, function: &str, texts: &[&str]) -> Vec<Value> {
     let call = format!("try {{ return input.{function}(it, 'Field'); }}");
     let script = format!(
@@ -82,8 +83,8 @@ pub(crate) fn check_parsers(browser: &Browser) {
     assert_rejects(browser, "parsePosition", &["-1,000s"], "is not");
 }
 
-/// Checks the fields that choose where reading starts. The browser must show a topic with more than
-/// 1,005 records in every partition.
+/// Checks the console's input fields that select where to start reading a topic. The browser must
+/// show a topic with more than 1,005 records in every partition.
 pub(crate) fn check_start_fields(browser: &Browser) {
     let read_from = |start: &str, text: &str, result: &str| {
         browser.click(&format!("[name=start][value={start}]"));

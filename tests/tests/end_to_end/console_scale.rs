@@ -106,7 +106,7 @@ fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
     });
 }
 
-/// `JANUS_PICTURES` names the directory for the screenshots.
+/// Saves a screenshot of every console view in the directory that `JANUS_PICTURES` names.
 #[test]
 #[ignore = "for people's eyes"]
 fn pictures_of_every_view() {

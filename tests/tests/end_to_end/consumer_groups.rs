@@ -38,8 +38,8 @@ impl Workload<'_> {
         })
     }
 
-    /// Waits until both clients own `each` partitions and have committed a new record in all of
-    /// them.
+    /// Waits until the Java and librdkafka consumers own `each` partitions apiece, and have
+    /// committed a new record's offset in all of them.
     fn round(&mut self, group_type: &str, [java, librdkafka]: [&str; 2], each: usize) -> Value {
         let clients = [format!("java-{java}"), format!("librdkafka-{librdkafka}")];
         let group = self.wait_for(

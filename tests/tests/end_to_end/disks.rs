@@ -234,7 +234,8 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
     ];
     with_any_cluster(&[&SMALL_AND_COLD[..], &scrubbing].concat(), |cluster| {
         cluster.expect_error("corrupt data in");
-        // Allow failed repairs: the source replica may have an unrepaired batch in the same range.
+        // Allow "cannot repair" errors: the replica that a broker copies from may itself have an
+        // unrepaired batch in the same range.
         cluster.expect_error("cannot repair");
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, &lines("orders", 50_000));
@@ -243,7 +244,7 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
         let are_intact = || (1..=3).all(|broker| log_of(cluster, broker, "orders-0") == intact);
         eventually("all replicas have the records", || are_intact().then_some(()));
 
-        // Each of the first 30 batches is corrupt on one of the replicas.
+        // Corrupt each of the first 30 batches on one replica, rotating through the brokers.
         let batches = records::batches(&intact).map(|it| it.unwrap().0).take(30);
         let mut count = 0;
         for (batch, broker) in batches.zip([1, 2, 3].into_iter().cycle()) {
@@ -271,8 +272,8 @@ fn a_damaged_batch_of_an_only_replica_is_an_error_and_all_others_are_served() {
         });
         assert!(said.contains("Broker: Invalid message"), "{said}");
         assert!(!read.is_empty() && written.starts_with(&read), "something wrong was served");
-        // Check that the next offset fails by reading it: older librdkafka versions do not print
-        // the failing offset.
+        // Check that consuming stopped exactly at the corrupt batch, by reading the next offset.
+        // Older librdkafka versions do not print the failing offset.
         let next = cluster.kcat(&format!("-C -t orders -o {} -e -q", read.lines().count())).run();
         assert!(next.stdout.is_empty() && next.stderr.contains("Invalid message"), "{next}");
         // Records after the corrupt batch are still served, and producers are unaffected.
@@ -297,12 +298,12 @@ fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
             wait_until_it_flows(load);
             let log = cluster.janus("logs broker 3").success();
             let last = log.lines().last().unwrap_or_default();
-            // Any write may fail first, so check only the directory of the file that the error
-            // names.
+            // Check only that the error names a file in the log directory, because it is
+            // unpredictable which write fails first.
             let directory = cluster.log_dir(3).display().to_string();
             let words = [directory.as_str(), "Read-only file system", "repair the disk"];
             assert!(words.iter().all(|word| last.contains(word)), "{last}");
-            // The broker cannot restart on that disk either.
+            // Check that the broker cannot restart on the read-only disk.
             let refused = cluster.janus("start broker 3").run();
             assert!(!refused.status.success(), "{refused}");
             assert!(refused.stderr.contains("Read-only file system"), "{refused}");
@@ -447,7 +448,8 @@ fn a_slow_disk_holds_up_writers_only() {
             let written = written.load(Relaxed);
             assert!(written < WRITERS * RECORDS / 2, "reads waited for {written} writes");
         });
-        // The disk was busy for longer than a session, which must not get the broker fenced.
+        // Check that the broker was not fenced, although its disk was busy for longer than the
+        // session timeout.
         assert_eq!(epoch(), before, "the broker was fenced");
         // Kill the broker: on the slow disk, a graceful shutdown would take a second for each file.
         cluster.kill(&format!("broker {broker}"));
@@ -460,8 +462,8 @@ fn a_server_whose_files_are_replaced_while_it_runs_stops() {
         Mode::Raft,
         &["replica.high.watermark.checkpoint.interval.ms=500"],
         |cluster| {
-            // Allow this error too: the server may write while its directory is briefly renamed
-            // away.
+            // Also allow "No such file" errors: the server may write while the test has briefly
+            // renamed its directory.
             cluster.expect_error("No such file or directory");
             cluster.expect_error("deleted or replaced");
             cluster.create_topic("orders", 1, &[]);

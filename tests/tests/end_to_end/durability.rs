@@ -1,5 +1,5 @@
-//! Sequences of faults that could lose or bring back a record. The scenarios are in
-//! `tests/python/durability`.
+//! Tests sequences of faults that could lose a record or bring back a deleted one. The scenarios
+//! are in `tests/python/durability`.
 
 use std::time::Duration;
 

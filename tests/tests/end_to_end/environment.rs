@@ -153,7 +153,8 @@ fn a_broker_serves_more_partitions_than_it_may_open_files() {
         let mut producer = TcpStream::connect(address).unwrap();
         producer.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         ask(&mut producer, &ApiVersionsRequest::default(), 0);
-        // Idle clients must not take the descriptors that the logs need.
+        // Open many idle connections, to check that they cannot use up the file descriptors that
+        // the partition logs need.
         let idle: Vec<_> = (0..140).map(|_| TcpStream::connect(address).unwrap()).collect();
         wait_for_log(cluster, "broker-1", "the open file limit is too low");
         let mut batch = BatchBuilder::new(0);

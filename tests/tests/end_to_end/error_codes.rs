@@ -1,5 +1,6 @@
-//! Error codes that tell a client whether a partition is elsewhere or gone. `make differential`
-//! compares many more with Apache Kafka's, but on one broker and without automatic topic creation.
+//! Tests the error codes that tell a client whether a partition is on another broker or does not
+//! exist. `make differential` compares many more codes with Apache Kafka's, but only on one broker
+//! and without automatic topic creation.
 
 use std::net::TcpStream;
 
@@ -28,7 +29,8 @@ fn a_missing_partition_is_told_from_a_remote_one() {
         let created = describe(&mut connect(0), &by_name);
         let topic_id = created.topic_id;
         cluster.wait_for_metadata();
-        // Broker ids start at 1, so this is the one after the leader.
+        // Connect to a broker other than the leader. `connect` takes a 0-based index and broker ids
+        // start at 1, so the leader's id selects the next broker.
         let other = &mut connect(created.partitions[0].leader_id as usize);
 
         let partitions =

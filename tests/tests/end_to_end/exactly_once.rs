@@ -1,10 +1,10 @@
-//! Transactional Java and librdkafka producers, while servers and producers are killed and the mode
-//! is switched.
+//! Tests transactional Java and librdkafka producers while servers and producers are killed and the
+//! mode is switched.
 //!
-//! Each producer counts. A transaction writes `ID NUMBER NONCE` to three partitions, and stores the
-//! next number as the offset of a group. Every fourth one has the nonce `aborted`, and is aborted.
-//! After an error or a kill, the producer continues from the stored offset. So committed readers
-//! must see each number exactly three times.
+//! Each producer writes consecutive numbers. A transaction writes `ID NUMBER NONCE` to three
+//! partitions, and stores the next number as the offset of a group. Every fourth transaction has
+//! the nonce `aborted`, and is aborted. After an error or a kill, the producer continues from the
+//! stored offset. So `read_committed` consumers must see each number exactly three times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
@@ -22,8 +22,8 @@ const COPIES: usize = 3;
 const JAVA_IDS: [&str; 5] = ["java-0", "java-1", "java-2", "java-3", "java-4"];
 const LIBRDKAFKA_IDS: [&str; 5] = ["rd-0", "rd-1", "rd-2", "rd-3", "rd-4"];
 
-/// A process with five producers. It prints `committed ROUND VALUE`, where the round is the last
-/// line that it had read when the transaction began.
+/// A child process with five transactional producers. It prints `committed ROUND VALUE` for each
+/// commit. ROUND is the last line that it had read from stdin when the transaction began.
 struct Producers<'a> {
     program: &'a dyn Fn() -> Program,
     process: Background,
@@ -183,8 +183,8 @@ fn copies(output: &str) -> BTreeMap<String, usize> {
 #[test]
 fn transactions_need_the_feature_level_and_work_on_one_broker() {
     with_cluster(&["--brokers 1 --controllers 1 --feature janus.version=2"], |cluster| {
-        // InitProducerId must be the request that fails: some clients retry any FindCoordinator
-        // error, but all treat this one as final.
+        // Check that FindCoordinator succeeds and InitProducerId fails. Some clients retry any
+        // FindCoordinator error, but all treat this InitProducerId error as fatal.
         let broker = &mut TcpStream::connect(&cluster.bootstrap).unwrap();
         let find =
             FindCoordinatorRequest { key_type: 1, key: "payments".into(), ..Default::default() };

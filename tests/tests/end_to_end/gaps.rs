@@ -16,7 +16,7 @@ use crate::load::{assert_nothing_broken, wait_until_it_flows};
 /// The default number of faults of each kind.
 const FAULTS: usize = 2;
 
-/// The names of the measured events.
+/// The labels of the faults whose write outages are measured.
 const BROKER_KILLED: &str = "broker killed";
 const BROKER_BACK: &str = "broker back";
 const BROKER_PAUSED: &str = "broker paused";
@@ -24,7 +24,8 @@ const BROKER_RESUMED: &str = "broker resumed";
 const CONTROLLER_KILLED: &str = "controller killed";
 const NEXT_TOPIC: &str = "next topic created";
 
-/// Two loads on one cluster: one with short client timeouts, and one with default client settings.
+/// Two produce workloads on one cluster: one with short client timeouts, and one with default
+/// client settings.
 struct Loads {
     prompt: Load,
     stock: Load,

@@ -1,4 +1,5 @@
-//! Consumer groups outlive their coordinators, their members and the whole cluster.
+//! Tests that consumer groups survive the failure of their coordinators, their members and the
+//! whole cluster.
 
 use std::time::Instant;
 
@@ -51,7 +52,8 @@ fn a_group_goes_on_when_its_coordinator_is_killed() {
         let read = values(&first.said());
         assert_eq!(read, (0..100).collect::<Vec<_>>(), "{}", first.said());
 
-        // The member dies without LeaveGroup, so its successor resumes after the session timeout.
+        // Kill the consumer, so that it sends no LeaveGroup. The next consumer takes over after the
+        // session timeout.
         first.kill();
         produce(cluster, 0, 100, 120);
         let mut second = cluster.python("reader.py", "orders billing").start();
@@ -74,7 +76,8 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) 
     let of_two = two.wait_for("an assignment", |line| line.starts_with("assigned "));
     one.wait_for("a smaller assignment", |line| line == "assigned 0" || line == "assigned 1");
 
-    // A static member exits without LeaveGroup, and rejoins within its session timeout.
+    // Restart a static member. It exits without LeaveGroup, and must get the same assignment when
+    // it rejoins within its session timeout.
     two.terminate();
     assert!(two.finish().0.success());
     let mut two = start("two");
@@ -105,7 +108,8 @@ fn offsets_survive_a_restart_of_all_and_end_with_their_group() {
         produce(cluster, 1, 30, 50);
         let mut reader = cluster.python("reader.py", "orders billing").start();
         wait_for_commit(&mut reader, 0, 30);
-        // The other partition's commit may have been printed already, so check the lag instead.
+        // Wait for zero lag instead of for the second partition's commit message, which the
+        // previous wait may have consumed already.
         eventually("everything is committed", || {
             (describe(cluster, "billing")["lag"] == 0).then_some(())
         });

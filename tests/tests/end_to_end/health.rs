@@ -1,4 +1,5 @@
-//! Local status, remote status and the console give one verdict, whichever servers are down.
+//! Tests that local `janus status`, remote `janus status` and the console report the same cluster
+//! health, whichever servers are down.
 
 use std::fs;
 use std::time::Instant;

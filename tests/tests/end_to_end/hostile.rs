@@ -38,12 +38,12 @@ const CLIENT_METRICS: i8 = 16;
 
 /// A broker's peak memory limit in these tests, derived in `docs/reference/limits.md`.
 const BROKER_BYTES_MAX: u64 = 704 << 20;
-/// Fetches of one connection that reads none of the responses.
+/// How many Fetch requests a slow reader sends on one connection without reading any response.
 const UNREAD_FETCHES: usize = 200;
 /// The number of connections that each send half a request.
 const HALF_REQUESTS: usize = 200;
-/// How many half-sent requests the broker must disconnect before the test continues, so that it has
-/// also read from connections that had to wait.
+/// How many connections with a half-sent request the broker must close before the test continues.
+/// By then the broker has also read from connections that initially had to wait.
 const HALF_REQUESTS_CLOSED: usize = 8;
 /// Time between two records of the well-behaved client.
 const HONEST_INTERVAL: Duration = Duration::from_millis(5);
@@ -228,8 +228,8 @@ impl Honest {
         let ends = Arc::new(AtomicBool::new(false));
         let asked = ends.clone();
         let thread = std::thread::spawn(move || {
-            // The small request is exempt from the broker's request memory limit. The large one is
-            // not.
+            // Use two batch sizes: the small request is exempt from the broker's request memory
+            // limit, and the large one is subject to it.
             let batches = [100, 100 << 10].map(|bytes| batch(Codec::None, None, &noise(3, bytes)));
             let mut waited = [Vec::new(), Vec::new()];
             let mut stream = brokers.next().map(connect).expect("there are brokers");
@@ -326,9 +326,9 @@ fn replicas_are_not_forged(cluster: &Cluster) {
     assert_eq!(ErrorCode::from(versions.error_code), ErrorCode::None);
 }
 
-/// Control characters take six bytes each in ZooKeeper's JSON, and every APPEND grows a list. A
-/// config that is too large for ZooKeeper is rejected immediately in both modes, without blocking
-/// other metadata changes.
+/// Checks that a config that is too large for ZooKeeper is rejected immediately in both modes,
+/// without blocking other metadata changes. The test grows a list config with APPEND, using control
+/// characters, which take six bytes each in JSON.
 fn oversized_configurations_are_refused(cluster: &Cluster) {
     const SET: i8 = 0;
     const APPEND: i8 = 2;
@@ -352,7 +352,8 @@ fn oversized_configurations_are_refused(cluster: &Cluster) {
     let long = |number: usize| format!("client_id={number}{}", "\u{1}".repeat(30_000));
     assert_eq!(answer_to(SET, long(0)), ErrorCode::None);
     let refused = (1..10).map(|number| answer_to(APPEND, long(number))).find(|it| it.code() != 0);
-    // Kafka returns INVALID_REQUEST for all resources except topics and groups.
+    // Expect INVALID_REQUEST, which Kafka returns for an oversized config of any resource except
+    // topics and groups.
     assert_eq!(refused, Some(ErrorCode::InvalidRequest));
     assert_eq!(answer_to(SET, "client_id=.*".into()), ErrorCode::None);
 }
@@ -427,8 +428,8 @@ impl HalfRequest {
     }
 }
 
-/// Many connections that each send half of a request of these sizes to the well-behaved client's
-/// broker.
+/// Opens many connections to the broker that the well-behaved client uses. Each sends half of a
+/// request with one of these `sizes`.
 fn half_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
     let leader = cluster.leader("honest", 0);
     let status = cluster.status();

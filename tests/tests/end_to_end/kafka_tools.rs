@@ -325,7 +325,8 @@ pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
     // Bypass `tool`, which would mistake the log level ERROR in this output for a failure.
     let described = cluster.kafka_tool("kafka-configs", "--broker-logger 1 --describe").success();
     has(&described, &["janus_broker.replica=TRACE", "audit=INFO", "root=INFO"]);
-    // Expect one audit line: the first log level change turned audit logging off for the second.
+    // Expect only one audit line for the two log level changes, because the first change turned
+    // audit logging off.
     let audited = cluster.logs().into_iter().map(|it| it.1.matches("changed log levels").count());
     assert_eq!(audited.sum::<usize>(), 1);
 }

@@ -77,8 +77,8 @@ fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
                     status["controller"]["id"].is_i64() && status["controller"]["id"] != active
                 });
                 cluster.json(&format!("resume controller {active}"));
-                // Force a leader election, which the resumed controller must leave to the new
-                // active one.
+                // Force a partition leader election. The new active controller must perform it, not
+                // the deposed controller that was just resumed.
                 let broker = cluster.kill(&format!("leader orders {number}"));
                 cluster.wait_for_status("every partition is led", |it| it["offline"] == 0);
                 cluster.json(&format!("start broker {broker}"));

@@ -168,7 +168,8 @@ fn campaigns_keep_a_table_of_what_has_passed_so_far() {
         let table = fs::read_to_string(out.join("campaigns.md")).ok()?;
         Mode::ALL.iter().all(|mode| table.contains(&row(*mode))).then_some(table)
     });
-    // Assert the counts instead of the verdict, which also depends on timing.
+    // Assert the record counts instead of the overall pass or fail result, which also depends on
+    // timing.
     for mode in Mode::ALL {
         let cells = table.lines().find_map(|line| line.strip_prefix(&row(mode))).unwrap();
         let counts: Vec<&str> = cells.split('|').map(str::trim).collect();
@@ -180,7 +181,8 @@ fn campaigns_keep_a_table_of_what_has_passed_so_far() {
     assert!(status.code().is_some(), "it ends in order");
 }
 
-/// Each mutant, an experiment that triggers it, and the violation that the checker must report.
+/// Each mutant (deliberate bug), an experiment that triggers it, and the violation that the checker
+/// must report.
 const MISTAKES: [(&str, &str, &str); 3] = [
     // The followers are paused, which leaves the leader below `min.insync.replicas`. The leader is
     // then killed, and a resumed follower takes over.
@@ -215,8 +217,8 @@ const MISTAKES: [(&str, &str, &str); 3] = [
         "replicas_differ",
     ),
 ];
-/// How many runs may be needed to detect a mutant: a record must be in flight when the fault
-/// occurs.
+/// How many lab runs may be needed to detect a mutant (deliberate bug). A run detects it only if a
+/// record is in flight when the fault occurs.
 const MISTAKE_RUNS: u32 = 10;
 
 #[test]

@@ -10,7 +10,8 @@ use tests::{Program, janus, report};
 const LIMIT: Duration = Duration::from_secs(600);
 const SMALL: &str = "--repeats 1 --set cluster.controllers=1 --set application.topics=orders";
 
-/// Runs the lab, and checks that every repeat has this verdict.
+/// Runs `janus lab`, and checks that every repetition has the result `verdict`, such as "pass" or
+/// "fail".
 pub(crate) fn run_lab(verdict: &str, words: &str, arguments: &[&str]) -> (Vec<Value>, TempDir) {
     let out = tempfile::tempdir().unwrap();
     let lab = janus("lab run -o json --partitions 3 --set load.rate=20 --out")
@@ -103,8 +104,8 @@ fn an_application_that_was_not_observed_never_passes() {
     assert!(janus("lab run lost-response").run().failure(2).contains("-- COMMAND"));
 }
 
-/// The buggy application must fail with `cause` in each of three repeats, and the corrected one
-/// must pass them.
+/// Runs an experiment three times on the buggy version of an application, which must fail with
+/// `cause`, and three times on the corrected version, which must pass.
 fn check_mistake(experiment: &str, command: &str, kind: &str, cause: &str) {
     let words = format!("{experiment} --repeats 3 -- {command}");
     for run in run_lab("fail", &words, &["mistaken"]).0 {

@@ -52,8 +52,8 @@ impl Lab {
         path
     }
 
-    /// Writes an experiment with a one-second fault and the settings in `more`. Its file name is
-    /// not a valid topic name.
+    /// Writes an experiment file with a one-second fault and the settings in `more`. The file name
+    /// is deliberately not a valid topic name.
     fn experiment(&self, fault: &str, more: &str) -> PathBuf {
         let text = format!(
             "about = 'x'\nrepeats = 1\n{LOAD}{more}\n[[fault]]\nat_s = 0.2\nfor_s = 1\n{fault}\n"
@@ -148,8 +148,8 @@ fn a_kill_that_does_nothing_is_unknown_and_gets_no_other_clusters_result() {
         assert!(resumed.contains("a different cluster description"), "{resumed}");
         let both = lab.command(&experiment, "both", &format!("{beside},{}", idle.display()));
         assert!(both.run().failure(2).contains("the same name"));
-        // `lab check` passes because the records are intact, and notes that it verifies nothing
-        // else.
+        // `janus lab check` must pass, because the records are intact and it verifies nothing else.
+        // Its output must mention that limit.
         let checked = janus("lab check").argument(&ran.directory).run().success();
         assert!(checked.stderr.contains("verifies only the records"), "{checked}");
     });
@@ -326,8 +326,8 @@ fn soak_an_honest_description_passes_and_its_printed_command_reproduces_a_failur
     again.assert("fail", "exceeding the limit of 1 ms");
     assert_eq!(again.file("run.json"), ran.file("run.json").replace("my test", "experiment"));
     assert_eq!(again.file("systems.json"), ran.file("systems.json"));
-    // Save the pid to kill the broker later: `janus down` does not know one that this command
-    // started.
+    // Save the broker's pid to kill it later, because `janus down` does not stop a broker that this
+    // custom start command launched.
     let start = format!("{background} echo $! > started");
     let system = lab.disposable(25_000, &[("start", &start)]);
     let ran = lab.run_beside(&lab.experiment("kill = 'leader 0'", ""), "background", &system, "");

@@ -1,4 +1,5 @@
-//! Recorded events in a browser: the replay in a report, and the console's event list.
+//! Browser tests of recorded cluster events: their replay in a lab report, and the console's event
+//! list.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use tests::{Browser, with_cluster};
 
 use crate::console::{TEXT, console, contains};
 
-/// Tests the controls of a report's replay of a leader kill, in both modes.
+/// Tests the controls that replay a leader kill in a lab report, for both metadata modes.
 pub(crate) fn check_replay(page: &Path) {
     let browser = Browser::open(&format!("file://{}", page.display()));
     let text = |selector: &str| {

@@ -34,7 +34,8 @@ pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport 
     // Wait for the first writes, so that connection setup is not measured as an outage.
     wait_until_it_flows(&load);
     if let Err(failure) = catch_unwind(AssertUnwindSafe(|| test(&load))) {
-        // Dropping the runtime would block on consumers that are never stopped.
+        // Shut the runtime down in the background after a test failure. Dropping it would block on
+        // consumers that are never stopped.
         runtime.shutdown_background();
         resume_unwind(failure);
     }
@@ -48,7 +49,8 @@ pub(crate) fn wait_until_it_flows(load: &Load) {
     eventually("all partitions acknowledge", || load.all_answered().then_some(()));
     let before = load.acknowledged();
     eventually("the load flows", || (load.acknowledged() > before + FLOW_RECORDS).then_some(()));
-    // Wait until pending records drain, or their delay would be attributed to the next fault.
+    // Wait until the producer's backlog has drained. Otherwise its delay would be attributed to the
+    // next fault.
     eventually("no backlog is left", || (load.backlog_ms() < BACKLOG_MAX_MS).then_some(()));
 }
 

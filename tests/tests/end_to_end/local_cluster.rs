@@ -13,7 +13,7 @@ use support::{Folder, describe};
 /// Keeps a brief stall of the test machine from causing an election.
 const LONG_ELECTION_TIMEOUT: &str = "--set controller.quorum.election.timeout.ms=4000";
 
-/// Whether a process still runs. Zombies of other parents do not count.
+/// Whether a process is still running. A zombie process counts as exited.
 fn runs(pid: &Value) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit(") ").next().is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))

@@ -258,7 +258,8 @@ fn as_root_a_cluster_whose_disks_are_all_full_serves_reads_and_deletions() {
         let read = || cluster.kcat("-C -t orders -o beginning -e -q").success();
         assert!(read() == written);
 
-        // After the leader is restarted, another broker takes over although its disk is full too.
+        // Restart the leader, and check that another broker takes over although that broker's disk
+        // is also full.
         let leader = cluster.leader("orders", 0);
         cluster.kill(&format!("broker {leader}"));
         cluster.json(&format!("start --no-wait broker {leader}"));

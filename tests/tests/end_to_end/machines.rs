@@ -1,5 +1,6 @@
-//! Three machines set up as in `docs/operations/deployment.md`. One is partitioned from the
-//! network. No connection is refused, so only session timeouts detect the failure.
+//! Tests on three machines that are set up as in `docs/operations/deployment.md`. One machine is
+//! partitioned from the network. Connections to it hang instead of being refused, so only session
+//! timeouts detect the failure.
 
 mod changes;
 mod incidents;
@@ -201,7 +202,8 @@ fn assert_systemd_accepts_the_units(machines: &Machines) {
     }
 }
 
-/// The machine with this role now. Broker N and controller 100 + N are on machine N.
+/// The number of the machine that currently has `role`. Broker N and controller 100 + N run on
+/// machine N.
 fn machine_of(machines: &Machines, role: &str) -> usize {
     let status = machines.wait_until_in_sync();
     let active = status["controller"]["id"].as_u64().unwrap() as usize - 100;

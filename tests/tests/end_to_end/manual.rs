@@ -38,7 +38,8 @@ impl Home {
 }
 
 fn script(commands: &str) -> String {
-    // Without a network namespace, port 9092 may belong to another cluster.
+    // Replace `localhost:9092` with the test cluster's address. The test has no network namespace,
+    // so that port may belong to another cluster.
     format!("{PRELUDE}{}", commands.replace("localhost:9092", "$(bootstrap)"))
 }
 
@@ -118,8 +119,8 @@ fn reference(command: &str) -> String {
         if usage.contains("\nExample") || !subcommands(&usage).is_empty() {
             children += &reference(&child);
         } else {
-            // Add only the usage line of a subcommand such as `kill broker`, which its parent
-            // explains.
+            // For a simple subcommand such as `kill broker`, add only its usage line, because the
+            // parent command's help describes it.
             blocks[0] += &usage.lines().next().unwrap().replace("Usage:", "\n      ");
         }
     }

@@ -19,7 +19,8 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         cluster.wait_until_in_sync();
         let export = cluster.folder().join("export.json");
         let export = export.display();
-        // Standby controllers register once they have discovered the active one.
+        // Wait for all three controllers to register. Standbys do so only after they have
+        // discovered the active controller.
         eventually("three registered controllers", || {
             let text = cluster.janus("metadata export").success();
             (text.matches("\"Controller\"").count() == 3).then_some(())
@@ -28,7 +29,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         let text = fs::read_to_string(export.to_string()).unwrap();
         assert_eq!(cluster.janus("metadata export").success(), text, "nothing has changed");
 
-        // A mode switch leaves the metadata unchanged.
+        // Check that a mode switch leaves the metadata unchanged.
         cluster.json(&format!("mode switch --to {}", other(cluster.mode)));
         assert_eq!(
             cluster.json(&format!("metadata diff {export}")),

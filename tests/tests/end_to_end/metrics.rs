@@ -254,7 +254,8 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
             .iter()
             .flat_map(|scrape| scrape.samples.keys())
             .map(|series| series.split('{').next().unwrap())
-            // This metric has samples only with TLS. The `authentication` tests check its value.
+            // Count the certificate metric as present, although it has samples only with TLS. The
+            // `authentication` tests check its value.
             .chain(["janus_certificate_expiry_timestamp_seconds"])
             .collect();
         for file in ["grafana/janus.json", "prometheus/alerts.yml"] {
@@ -271,7 +272,7 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
 fn a_client_that_is_too_old_is_counted_and_named() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         let mut socket = TcpStream::connect(cluster.bootstrap.split(',').next().unwrap()).unwrap();
-        // The header of ListOffsets version 0.
+        // Send the request header of ListOffsets version 0, which is not supported.
         socket.write_all(b"\0\0\0\x11\0\x02\0\0\0\0\0\x01\0\x07burrow\n").unwrap();
         assert_eq!(socket.read(&mut [0]).unwrap(), 0);
         assert_eq!(sum(&scrape(cluster), "janus_unsupported_requests_total", &[]), 1.0);
@@ -282,7 +283,8 @@ fn a_client_that_is_too_old_is_counted_and_named() {
     });
 }
 
-/// Raft mode has every metric. Labels appear only with samples, so the cluster gets some traffic.
+/// Checks that the metrics reference page is up to date. It uses raft mode, which exposes every
+/// metric, and sends some traffic, because labels appear only on metrics that have samples.
 #[test]
 fn the_metrics_reference_is_current() {
     with_cluster_in(Mode::Raft, &["group.initial.rebalance.delay.ms=0"], |cluster| {

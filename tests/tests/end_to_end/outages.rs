@@ -15,7 +15,8 @@ use crate::wire;
 
 const ENSEMBLE_KILLS: usize = 3;
 
-/// The records produced during an outage, enough to outlast any session timeout.
+/// The number of records to produce during an outage. Producing them takes longer than any session
+/// timeout.
 const OUTAGE_RECORDS: u64 = 5_000;
 
 /// A version in which a null topic list requests all topics.
@@ -88,7 +89,8 @@ fn a_broker_that_knows_nothing_yet_says_nothing() {
         let mut client = eventually("the broker listens", || TcpStream::connect(first).ok());
         let everything = MetadataRequest { topics: None, ..Default::default() };
         client.write_all(&wire::frame(&everything, METADATA_VERSION)).unwrap();
-        // The broker must not respond with empty metadata, which clients would trust.
+        // Check that the broker withholds its response instead of returning empty metadata, which
+        // clients would trust.
         client.set_read_timeout(Some(SILENCE)).unwrap();
         assert_eq!(client.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
         cluster.json("start all");

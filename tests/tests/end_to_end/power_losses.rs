@@ -1,9 +1,9 @@
-//! Brokers lose power, one at a time, while a compacted topic with small segments takes
-//! transactions.
+//! Brokers lose power, one at a time, while transactions write to a compacted topic with small
+//! segments.
 //!
-//! After each loss, every replica is read and compared key by key with a model. A transaction also
-//! writes a receipt with its number to every partition. The receipts reveal the outcome of a
-//! commit that was not acknowledged.
+//! After each power loss, every replica is read and compared key by key with a model. Each
+//! transaction also writes a receipt (a record with the transaction's number) to every partition.
+//! The receipts reveal the outcome of a commit that was not acknowledged.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -21,12 +21,13 @@ use crate::wire;
 
 const TOPIC: &str = "accounts";
 const PARTITIONS: usize = 3;
-/// Keys per partition. Most stay untouched for several power losses, so that no later write hides a
-/// wrong value.
+/// The number of keys per partition. Most keys are not written again for several power losses, so
+/// that no later write hides a wrong value.
 const KEYS: u64 = 100;
 const TRANSACTIONS_PER_LOSS: usize = 30;
 const WRITES_PER_TRANSACTION: usize = 6;
-/// `delete.retention.ms`. A read that takes longer may miss a tombstone.
+/// The topic's `delete.retention.ms`. A read of the log that takes longer than this may miss a
+/// tombstone.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(2);
 /// The injected disk fault: slow syncs, which leave rolled segments unsynced for longer.
 const DISK_FAULT: &str = "slow-sync 10";
@@ -103,8 +104,8 @@ impl Workload {
         }
     }
 
-    /// Ends a round with a committed transaction, whose receipt record tells readers that they have
-    /// everything.
+    /// Ends a round of writes with a committed transaction. A reader that sees this transaction's
+    /// receipt record has read all earlier records.
     fn finish_round(&mut self) {
         eventually("a transaction commits", || {
             self.submit(true);
@@ -128,8 +129,8 @@ impl Workload {
 
         let (mut expected, mut written) = (Table::new(), 0);
         for (transaction, outcome) in self.outcomes.iter_mut().enumerate() {
-            // If the producer never learned whether it committed, take the outcome from the first
-            // replica read. All other replicas must agree.
+            // If the producer never learned whether this transaction committed, take the outcome
+            // from the first replica that is read. All other replicas must agree.
             if *outcome.get_or_insert_with(|| records.contains(&receipt(transaction))) {
                 let writes = writes(transaction, partition);
                 written += writes.len();

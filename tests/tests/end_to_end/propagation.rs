@@ -1,4 +1,5 @@
-//! A command sees the result of the previous one, whichever broker it connects to.
+//! Tests that an admin command sees the result of the previous command, whichever broker it
+//! connects to.
 
 use std::fs;
 use std::time::Duration;
@@ -26,7 +27,8 @@ async fn connect_through(network: &Network<i64>, cluster: &Cluster) {
 
 #[test]
 fn changes_to_topics_return_once_a_lagging_broker_has_them() {
-    // The proxies outlive the cluster, which needs them for its graceful shutdown.
+    // Create the proxies outside the cluster's scope, because the cluster needs them for its
+    // graceful shutdown.
     let (runtime, network) = (tokio::runtime::Runtime::new().unwrap(), Network::default());
     with_any_cluster(&[], |cluster| {
         runtime.block_on(connect_through(&network, cluster));

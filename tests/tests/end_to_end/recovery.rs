@@ -1,5 +1,5 @@
-//! The metadata store and its disks are lost under load, and unexpectedly return after the
-//! recovery.
+//! Tests a recovery after the metadata store and its disks are lost under load. The lost disks
+//! unexpectedly come back after the recovery.
 
 use std::fs;
 
@@ -116,8 +116,8 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
     });
 }
 
-/// An ensemble restarts empty if its volumes are not persistent, for example. Continuing with empty
-/// metadata would delete every log.
+/// ZooKeeper can restart empty, for example if its volumes are not persistent. Controllers must not
+/// treat that as a new cluster, because continuing with empty metadata would delete every log.
 #[test]
 fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {

@@ -84,7 +84,7 @@ fn an_only_replica_keeps_its_offsets_and_what_can_be_read() {
         cluster.expect_error("corrupt data in");
         cluster.expect_error("cannot repair");
         cluster.json("topics create orders --partitions 1 --replication-factor 1");
-        // Each record fills one batch, and a segment holds ten.
+        // Use 100 kB records, so that each fills one batch and a segment holds ten of them.
         let line = |number: i64| format!("{number} {}\n", "x".repeat(100_000));
         let lines: String = (0..30).map(line).collect();
         let one_by_one = "-P -t orders -X acks=all -X batch.num.messages=1";
@@ -124,7 +124,8 @@ fn an_only_replica_keeps_its_offsets_and_what_can_be_read() {
     });
 }
 
-/// Log recovery after a power loss may take minutes, and an operator may stop the broker meanwhile.
+/// A broker that is stopped before log recovery has finished must not record a clean shutdown.
+/// Recovery after a power loss may take minutes, so an operator may well stop the broker during it.
 #[test]
 fn a_broker_that_is_stopped_before_it_has_recovered_was_not_stopped_cleanly() {
     with_cluster(&[], |cluster| {

@@ -20,7 +20,8 @@ use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const BROKERS: [&str; 3] = ["broker 1", "broker 2", "broker 3"];
 const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 103"];
-/// While the releases are mixed, this controller runs the new one and the other two the old one.
+/// The id of the controller that runs the new release while the other two controllers run the old
+/// one.
 const NEW: i32 = 101;
 const OLD: i32 = 102;
 /// The highest `janus.version` of the previous release.
@@ -35,8 +36,8 @@ const SETTINGS: [&str; 3] = [
     // Start at a lower feature level, to have one to finalize while the releases are mixed.
     "--feature janus.version=2",
 ];
-/// With these settings, a raft quorum takes a snapshot after this many commits, and keeps as many
-/// entries before it.
+/// The number of commits between raft snapshots under this test's settings. The raft log also keeps
+/// this many entries before the latest snapshot.
 const SNAPSHOT_COMMITS: usize = 100;
 /// The default filter, plus openraft's report of a snapshot that it received.
 const LOG_FILTER: &str = "info,openraft=error,openraft::raft=off,openraft::core::heartbeat=off,\
@@ -67,7 +68,8 @@ fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
         });
         assert_nothing_broken(&report);
         for (server, log) in cluster.logs() {
-            // A controller logs this text if it cannot decode a raft message.
+            // Check that no controller logged this text, which means that it could not decode a
+            // raft message.
             assert!(!log.contains("raft message from 10"), "{server}");
         }
     });
@@ -139,10 +141,11 @@ impl Operator<'_> {
         assert_eq!(self.cluster.json("features")["finalized"]["janus.version"], LATEST);
     }
 
-    /// Transfers controller leadership from the old release to the new one and back.
+    /// Transfers raft leadership from a controller of the old release to one of the new release,
+    /// and back.
     ///
-    /// The third controller is stopped, so the successor needs the leader's vote, which it gets
-    /// only in a transfer. An election after a timeout would show up as a higher term.
+    /// The third controller is stopped, so the new leader needs the old leader's vote, which it
+    /// gets only in a transfer. An election after a timeout would show up as a higher term.
     fn exchange_leadership(&self) {
         self.elect(OLD);
         self.stop(103);

@@ -100,8 +100,8 @@ fn wipe(cluster: &Cluster, servers: &[&str]) {
     }
 }
 
-/// Produces records whose values are their expected offsets. A reused producer ID would make the
-/// broker drop them as duplicates.
+/// Produces records whose values are their expected offsets. This also detects a reused producer
+/// ID, because the broker would drop the records as duplicates.
 fn produce(cluster: &Cluster, topic: &str, partition: i32, offsets: Range<u32>) {
     let values: String = offsets.map(|it| format!("{it}\n")).collect();
     cluster
@@ -364,8 +364,8 @@ fn lost_disk() {
         cluster.expect_error("orders-0");
         create_orders(cluster, &["min.insync.replicas=1"]);
         produce(cluster, "orders", 0, 0..10);
-        // Stop broker 2, so that broker 3 gets the longer log although it comes later in the
-        // assignment.
+        // Stop broker 2, so that broker 3 ends up with the longer log. The recovery must then
+        // prefer broker 3, although it comes later in the replica assignment.
         cluster.json("stop broker 2");
         produce(cluster, "orders", 0, 10..110);
         each(cluster, "stop", &["broker 3", "broker 1"]);
@@ -453,7 +453,8 @@ fn halted_followers_and_strays() {
 #[test]
 fn locked_out() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS, "--secure"], |cluster| {
-        // Like a broker from `janus deploy init`, broker 1 must not require client certificates.
+        // Check that broker 1 does not require client certificates, which matches the brokers that
+        // `janus deploy init` configures.
         let config = path(cluster, "broker 1", "server.properties");
         let text = fs::read_to_string(&config).unwrap();
         assert!(!text.contains("ssl.client.auth"), "{text}");
@@ -472,8 +473,9 @@ fn locked_out() {
     });
 }
 
-/// Repeatedly wipes all metadata and recovers from one old export, so that only the partition logs
-/// show the earlier recoveries and a newer topic. The last round has no export either.
+/// Repeatedly wipes all metadata and recovers from the same old export. Only the partition logs
+/// then show that earlier recoveries happened and that a newer topic exists. The last round
+/// recovers without any export.
 #[test]
 #[ignore = "make soak"]
 fn soak_repeated_recoveries_from_one_export() {

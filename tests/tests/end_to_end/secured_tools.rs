@@ -16,7 +16,7 @@ use tests::{
 
 use crate::console::{TEXT, console, contains, fill, open_tab, start_console, wait_for_row};
 
-/// A command that knows only the address of the cluster.
+/// Builds a `janus` command that gets only the cluster's bootstrap address, not its data directory.
 fn remote(cluster: &Cluster, words: &str) -> Program {
     janus(&format!("--bootstrap {} {words}", cluster.bootstrap))
 }
@@ -65,7 +65,8 @@ fn assert_ensemble_needs_a_login(cluster: &Cluster) {
     // Send a ZooKeeper connect request, which opens an anonymous session.
     exchange(&[0, 0, 0, 30_000, 0, 0, 16], &[0; 16]);
     for path in ["/", "/zookeeper/quota", "/janus", "/janus/controller"] {
-        // Send SetData with empty data and a version that no znode has.
+        // Send a ZooKeeper SetData request, which must fail with NO_AUTH. It uses a version that no
+        // znode has, so that it cannot change anything.
         let rest = [path.as_bytes(), &[0; 4], &[1; 4]].concat();
         let response = exchange(&[1, SET_DATA, path.len() as i32], &rest);
         assert_eq!(response[12..16], NO_AUTH.to_be_bytes(), "{path}");
@@ -74,7 +75,8 @@ fn assert_ensemble_needs_a_login(cluster: &Cluster) {
     assert!(cluster.logs().iter().all(|(_, log)| !log.contains("has no chroot")));
 }
 
-/// `--open` keeps the token off the command line, and silent connections do not block the page.
+/// Checks that `janus console --open` keeps the access token off the browser's command line, and
+/// that idle connections do not block the page.
 fn check_opened_console(cluster: &Cluster) {
     let opener = cluster.folder().join("xdg-open");
     fs::write(&opener, "#!/bin/sh\necho \"$@\" >\"$0.arguments\"\n").unwrap();
@@ -158,8 +160,8 @@ fn remote_tools_need_credentials_and_explain_failures() {
     });
 }
 
-/// The console shows the administrator everything but secrets, and tells alice what she may not
-/// read.
+/// Checks that the console shows an administrator everything except secrets, and shows the user
+/// alice which data she is not authorized to read.
 fn check_console(cluster: &Cluster, as_alice: Program) {
     let markup = "<img/src=x>";
     cluster.janus(&format!("acls add --user {markup} --operation read --group g")).success();
@@ -289,7 +291,8 @@ fn clients_in_one_process_have_their_own_credentials() {
         let mut administrator = connect(&right).unwrap();
         let error = connect(&wrong).unwrap_err().to_string();
         assert!(error.contains("cannot authenticate"), "{error}");
-        // The right credentials must still work on the new connection that this request opens.
+        // After the failed login, check that the valid credentials still work on the new connection
+        // that this request opens.
         runtime.block_on(administrator.call_broker(1, &MetadataRequest::default())).unwrap();
     });
 }

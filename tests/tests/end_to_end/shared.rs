@@ -35,8 +35,8 @@ fn commands_and_responses() {
     });
 }
 
-// These cases start one JVM after the other, for minutes on a busy machine. More than two in one
-// test would approach its time limit.
+// The cases that use Java tools are split across several tests. Each starts JVMs in sequence, which
+// takes minutes on a busy machine, so more than two in one test would approach its time limit.
 
 #[test]
 fn java_topics_tool() {

@@ -139,7 +139,7 @@ fn mistype_the_chroot(cluster: &Cluster) {
     });
 
     // Remove all saved metadata, so that only the partition logs show that the cluster is not new.
-    // The first start after an upgrade is in the same state.
+    // A cluster is in this state at its first start after an upgrade.
     replace_controller_disks(cluster);
     for server in BROKERS {
         fs::remove_file(path(cluster, server, "data/janus-metadata-checkpoint")).unwrap();

@@ -99,9 +99,9 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..100);
         cluster.json("down");
-        // Rename the logs to `-stray`, as an earlier release did when started with empty metadata.
-        // Give brokers 2 and 3 new empty logs too, as if the correct metadata had reached them
-        // later.
+        // Rename the logs with a `-stray` suffix, as an earlier release did when it started with
+        // empty metadata. Also give brokers 2 and 3 new empty logs, as if they had later received
+        // the correct metadata.
         for broker in 1..=3 {
             let directory = cluster.log_dir(broker);
             let stray = |topic| directory.join(format!("{topic}-0.{broker:032x}-stray"));
@@ -215,8 +215,8 @@ fn soak_a_follower_that_missed_an_unclean_election_keeps_its_suffix() {
         cluster.json("start broker 1");
         cluster.json("start broker 2");
         produce(cluster, "orders", 10..15);
-        // Delete the config, so that only its tombstone shows that unclean elections were once
-        // allowed.
+        // Delete `unclean.leader.election.enable`, so that only the config's tombstone in the
+        // metadata shows that unclean elections were once allowed.
         cluster.json("topics alter orders --delete-config unclean.leader.election.enable");
         cluster.json("restart broker 1");
         cluster.json("restart controller active");

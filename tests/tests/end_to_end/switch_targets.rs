@@ -21,8 +21,8 @@ fn a_switch_does_not_overwrite_a_cluster_with_the_same_id() {
         let connect = theirs.status()["zookeeper"]["connect"].as_str().unwrap().to_owned();
         let runtime = Runtime::new().unwrap();
         let client = runtime.block_on(Client::connect(&connect)).unwrap();
-        // Write our cluster ID into the other cluster's ensemble, since `janus up` gave it a
-        // different one.
+        // Give the other cluster's ensemble our cluster ID, so that the switch cannot reject it
+        // merely because the IDs differ.
         let id = format!(r#"{{"version":"1","id":{}}}"#, ours.status()["cluster_id"]);
         runtime.block_on(client.set_data("/cluster/id", id.as_bytes(), None)).unwrap();
         assert_rejected(ours, &connect, "metadata of another cluster");

@@ -1,7 +1,7 @@
-//! Switches the mode back and forth under heavy load, and while servers are killed.
+//! Switches between ZooKeeper and raft mode under heavy load, and while servers are killed.
 //!
-//! `make switches` takes 20 switches; without `JANUS_SWITCHES` there are only a few. Every test
-//! begins in each mode, so every switch is done in both directions.
+//! `make switches` runs 20 switches; without `JANUS_SWITCHES` there are only a few. Every test is
+//! started in each mode, so both directions are covered.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tests::{Cluster, Mode, eventually, janus, report, sized, with_cluster};
 
 use crate::load::{assert_nothing_broken, under, wait_until_it_flows};
 
-/// Seconds of load without a switch, for comparison.
+/// How many seconds the load runs before the first mode switch, as a baseline.
 const QUIET_SECONDS: u64 = 3;
 /// How many mode switches are interrupted by a kill. Each kind of kill runs twice, once per switch
 /// direction.
@@ -61,7 +61,7 @@ fn switch(cluster: &Cluster, load: &Load, to: Mode) -> Option<i64> {
     switched["freeze_ms"].as_i64()
 }
 
-/// Topics that are created and deleted all the time.
+/// A background task that keeps creating and deleting topics.
 struct Topics {
     stop: Arc<AtomicBool>,
     changing: JoinHandle<Changes>,
@@ -182,7 +182,7 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
             let mut mode = cluster.mode;
             for number in 0..switches() {
                 mode = other(mode);
-                // One switch runs while a broker is down.
+                // Run the middle mode switch while a broker is down.
                 let lacks_broker = number == switches() / 2;
                 if lacks_broker {
                     load.mark_fault("broker 2 dies");

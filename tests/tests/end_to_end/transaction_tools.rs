@@ -137,7 +137,8 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
         assert_eq!(consume(cluster, "--isolation committed"), "a b plain");
         assert_eq!(oldest_transaction_seconds(cluster), 0.0);
 
-        // Offset 7 has no lag, because only a transaction marker follows it.
+        // Check the group's lag at two offsets. At offset 7 it is zero, because only a transaction
+        // marker remains.
         for (offset, lag) in [(6, 1), (7, 0)] {
             cluster.json(&format!(
                 "groups reset-offsets billing --topic orders --to {offset} --execute"

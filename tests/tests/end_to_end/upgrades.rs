@@ -88,7 +88,8 @@ fn assert_compacted_topics(cluster: &Cluster) {
             assert_eq!(values, expected, "{topic}-{partition}");
         }
     }
-    // Check the server logs too, because replication would hide that one replica was truncated.
+    // Check the server logs for truncations, because replication would repair a truncated replica
+    // and hide the problem.
     for (server, log) in cluster.logs() {
         assert!(!log.contains("truncating an incomplete batch"), "{server} truncated a log");
     }

@@ -1,5 +1,5 @@
-//! Controllers that are in no other server's configuration join a running quorum and replace the
-//! initial voters.
+//! Tests that new controllers, which no other server's configuration lists, can join a running
+//! quorum and replace the initial voters.
 
 use std::fs;
 use std::net::TcpListener;
@@ -21,7 +21,8 @@ fn newcomer(cluster: &Cluster, id: i32) -> (Background, String) {
         Some(("listeners", _)) => format!("listeners=CONTROLLER://{endpoint}"),
         Some(("log.dirs", _)) => format!("log.dirs={}", folder.join("data").display()),
         Some(("janus.metrics.listener", _)) => format!("janus.metrics.listener={metrics}"),
-        // Only the initial voters have this setting. Later ones are added to the running quorum.
+        // Drop `controller.quorum.voters`, which only the initial voters set. A later controller is
+        // added to the running quorum instead.
         Some(("controller.quorum.voters", _)) => String::new(),
         _ => line.to_owned(),
     };
@@ -59,8 +60,8 @@ fn a_quorum_is_replaced_member_by_member_while_clients_write() {
             cluster.kill("broker 1");
             cluster.wait_for_status("it leads nothing", |it| it["brokers"][0]["leaders"] == 0);
             cluster.create_topic("afterwards", 3, &[]);
-            // Remove the old voters again: one that was active may have reregistered before it was
-            // killed.
+            // Remove the original controllers from the quorum once more: the active one among them
+            // may have registered again before it was killed.
             for old in 101..=103 {
                 cluster.janus(&format!("quorum remove {old}")).run();
             }

@@ -18,7 +18,8 @@ const DIFFERENCES: &str = include_str!("znode_differences.txt");
 /// The broker that is killed.
 const VICTIM: i64 = 3;
 
-/// Settings of Kafka's brokers, which share a small machine with others.
+/// Settings that reduce the resource use of Apache Kafka's brokers, which share a small test
+/// machine.
 const SMALL: [(&str, &str); 7] = [
     ("num.network.threads", "1"),
     ("num.io.threads", "2"),
@@ -64,7 +65,7 @@ fn command(bootstrap: &str, ensemble: &Ensemble) {
     for (script, words) in COMMANDS {
         kafka_tool(script, &format!("--bootstrap-server {bootstrap} {words}")).success();
     }
-    // The producer is idempotent by default, so it requests a producer ID.
+    // Produce with the default idempotent producer, so that the cluster allocates a producer ID.
     let words = format!("--bootstrap-server {bootstrap} --topic plain");
     kafka_tool("kafka-console-producer", &words).input("a\nb\n").success();
     tree_when(ensemble, "the topic is gone", |tree| {
@@ -232,8 +233,8 @@ fn zookeepers_own_client_reads_the_cluster_and_makes_it_elect() {
     });
 }
 
-/// Brokers register in the ensemble that the active controller names. Its successor may list the
-/// same servers in another order.
+/// Brokers register in the ZooKeeper ensemble that the active controller names. No broker may be
+/// fenced if the next controller lists the same ZooKeeper servers in a different order.
 #[test]
 fn a_controller_that_names_the_ensemble_in_another_order_fences_nobody() {
     with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {

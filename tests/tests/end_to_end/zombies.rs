@@ -1,6 +1,8 @@
-//! Zombie servers: paused until they are replaced, they receive requests before they learn of it.
+//! Tests zombie servers, which are paused until they have been replaced, and then resume without
+//! knowing it.
 //!
-//! The requests are sent while the server is paused, so they are the first thing that it sees.
+//! Requests are sent while the server is paused, so that it handles them before it learns of its
+//! replacement.
 
 use std::io::Write;
 use std::net::TcpStream;

@@ -1,5 +1,5 @@
-//! Each documented guarantee names its check, and each exemption in the checker quotes the text
-//! that allows it.
+//! Checks that each documented guarantee names the test that verifies it, and that each documented
+//! exception to the simulation's checks quotes the passage of the manual that allows it.
 
 use std::fs::read_to_string;
 

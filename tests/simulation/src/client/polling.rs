@@ -27,7 +27,7 @@ const STALENESS_MAX: Time = 6 * SECOND;
 /// A follower learns that it has left the ISR, or loses its lease, within this time.
 const LEASE_MAX: Time = 4 * SECOND;
 
-/// Where and how a consumer fetches next.
+/// A simulated consumer's fetch state: the partition, broker, offset and options of its next Fetch.
 pub(super) struct Cursor {
     pub log: LogId,
     pub broker: i32,
@@ -57,8 +57,8 @@ impl Client {
     pub(super) async fn poll(&mut self, consumer: &Consumer) {
         let Consumer { from, stay_ms, read_committed, rack } = consumer;
         if *read_committed {
-            // Wait for any pending upgrade, so that this consumer starts together with the
-            // transactional producers. `read_committed` itself works at any feature level.
+            // Wait for any pending feature level upgrade, so that this consumer starts together
+            // with the transactional producers. `read_committed` itself works at any feature level.
             self.enable(JANUS_VERSION, 0).await;
         }
         let until = now() + stay_ms * MILLISECOND;
@@ -127,8 +127,8 @@ impl Client {
         Ok(())
     }
 
-    /// Fetches once, records the response for the checker and advances the cursor. Returns record
-    /// numbers by offset.
+    /// Fetches once, records the response for the checker and advances the cursor. Returns a map
+    /// from each fetched offset to the unique number that identifies its record.
     pub(super) async fn fetch_at(
         &mut self,
         from: &Partition,
@@ -185,8 +185,8 @@ impl Client {
         Ok(records)
     }
 
-    /// Sends the request, and checks that it does not keep waiting once a record has been
-    /// acknowledged.
+    /// Sends a long-poll Fetch, and checks that the broker responds promptly once a new record has
+    /// been acknowledged to a producer.
     async fn long_poll(
         &mut self,
         from: &Partition,
@@ -268,9 +268,10 @@ impl Client {
     }
 }
 
-/// The offsets that a response covers, and its records without markers and aborted transactions.
+/// Returns the offset range that a fetch response covers, and its records without transaction
+/// markers and aborted records.
 ///
-/// It does not share code with the product's consumers, so that it stays an independent check.
+/// This function shares no code with Janus's own consumers, so that it stays an independent check.
 fn visible_records(
     data: &PartitionData,
     from: i64,

@@ -22,7 +22,7 @@ pub struct Probe {
 }
 
 impl Client {
-    /// Creates a topic, and writes to its first partition for as long as it runs.
+    /// Creates a topic, and writes to its first partition until the task is dropped.
     pub async fn produce_continuously(&mut self, topic: &str, probe: &Probe) {
         self.create(topic).await;
         let partition = Partition { topic: topic.into(), index: 0 };

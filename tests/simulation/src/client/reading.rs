@@ -171,8 +171,8 @@ impl Client {
             for record in RecordIter::new(&set.slice(range), BATCH_BYTES_MAX).map_err(damaged)? {
                 let record = record.map_err(damaged)?;
                 if record.offset >= position && !header.is_control() {
-                    // An undecodable record gets a number that no client sends, so the checker
-                    // reports a phantom.
+                    // Give an undecodable record an id number that no client uses, so that the
+                    // checker reports a record that was never produced.
                     let read = decode(&record);
                     let phantom = Record { number: u64::MAX, key: None, tombstone: false };
                     fetched.records.push((record.offset, read.unwrap_or(phantom)));

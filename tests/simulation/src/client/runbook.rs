@@ -1,4 +1,5 @@
-//! The simulated operator, who follows the runbooks in `docs/operations/recovery.md`.
+//! The simulated operator: a client that repairs the cluster by following the runbooks in
+//! `docs/operations/recovery.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,8 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How many repair rounds the operator waits before replacing a metadata store that looks intact.
 const ROUNDS_BEFORE_REPLACING: u32 = 3;
 
-/// What the operator knows about an incident. If nothing was lost, the cluster must recover without
-/// a command.
+/// What faults have destroyed, which determines the recovery steps that the simulated operator
+/// runs. If nothing was lost, the cluster must recover without any operator command.
 #[derive(Clone, Default)]
 pub struct Runbook {
     pub metadata_lost: bool,
@@ -44,11 +45,11 @@ pub struct Runbook {
     pub export: Option<(Position, ClusterImage)>,
 }
 
-/// Why a runbook step failed. It is logged, and is not a violation.
+/// The error of a failed runbook step. It is logged, but does not fail the simulation run.
 type Problem = Box<dyn std::error::Error>;
 
-/// Answers the prompt of `janus mode recover`. It accepts data loss from a lost disk, but not from
-/// a broker that is merely down.
+/// Answers the confirmation prompt of `janus mode recover`. With `accepts_loss`, it confirms only
+/// if every broker has reported its logs and the metadata store is intact.
 struct Confirmation {
     accepts_loss: bool,
 }
@@ -110,7 +111,8 @@ impl Client {
         }
     }
 
-    /// One pass through the runbooks. Returns the first problem that remains.
+    /// Runs each check and repair of the recovery runbooks once. The error is the first problem
+    /// that remains.
     async fn repair(
         &mut self,
         runbook: &Runbook,
@@ -171,7 +173,8 @@ impl Client {
         Ok(())
     }
 
-    /// Deletes again the topics that a recovery from outdated metadata brought back.
+    /// Deletes the topics that clients had deleted, but that a recovery from outdated metadata
+    /// brought back.
     async fn repeat_deletions(&mut self) -> Result<(), Problem> {
         let image = self.metadata.image();
         let Some(topic) = image.topics.values().find(|it| self.metadata.was_deleted(it.id)) else {
@@ -209,8 +212,9 @@ impl Client {
         Err(format!("topic {} had to be restored from strays", stray.topic).into())
     }
 
-    /// Runs `janus strays resume` for followers that halted to keep committed records, if their
-    /// partition has lost more than the failure model allows.
+    /// Runs `janus strays resume` for halted followers (those that stopped replicating instead of
+    /// truncating committed records), if their partition has lost more data than the durability
+    /// guarantee covers.
     async fn resume_exposed_followers(
         &mut self,
         reports: &BTreeMap<i32, Report>,
@@ -232,8 +236,8 @@ impl Client {
         if has_resumed { Err("halted followers had to be resumed".into()) } else { Ok(()) }
     }
 
-    /// After a leader lost its log tail, restores the topic from the followers that halted instead
-    /// of truncating committed records.
+    /// Restores each topic that has halted followers from those followers' logs. A follower halts
+    /// (stops replicating) instead of truncating committed records that its leader has lost.
     async fn elect_halted_followers(
         &mut self,
         reports: &BTreeMap<i32, Report>,

@@ -27,8 +27,9 @@ const ALLOW: i8 = 3;
 const SCRAM_SHA_256: i8 = 1;
 
 impl Client {
-    /// Grants or revokes a user's ACL, SCRAM credential and quota. Below the required feature level
-    /// it tries only once, and `cluster::levels` verifies that nothing was stored.
+    /// Grants or revokes a user's ACL, SCRAM credential and quota. If the cluster's feature level
+    /// is too low for these, the client tries only once, and `cluster::levels` verifies that
+    /// nothing was stored.
     pub(super) async fn change_access(&mut self, user: &str, access: Access) {
         self.enable(JANUS_VERSION, SECURITY).await;
         let (since, action) = (now(), format!("change the access of {user} to {access:?}"));

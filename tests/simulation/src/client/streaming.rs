@@ -51,11 +51,12 @@ impl Client {
         }
     }
 
-    /// A new idempotent producer sends its batches on one connection without acting on the
-    /// responses, as a client with several requests in flight does. No batch may be stored after a
-    /// rejected one. After a failover, the remaining batches go to the new leader. With
-    /// `loses_first`, the connection to the first leader hangs, so that only a new leader receives
-    /// anything.
+    /// Tests a new idempotent producer with several requests in flight: sends batches on one
+    /// connection without acting on the responses, and checks that no batch is stored after a
+    /// rejected one.
+    ///
+    /// After a failover, the remaining batches go to the new leader. With `loses_first`, the
+    /// connection to the first leader hangs, so that only a new leader receives anything.
     async fn pipeline(&mut self, stream: &Stream, pause: Duration, loses_first: bool) {
         let to = &stream.to;
         (self.producer, self.session) = (Producer::Idempotent, None);

@@ -18,8 +18,8 @@ use crate::kernel::{SECOND, Time};
 const DEADLINE: Duration = Duration::from_secs(1);
 /// The timeout of a mode switch request. The controller's checks can take ten seconds.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(12);
-/// The time allowed for verifying a switch's target ensemble. That reads the znode tree several
-/// times, which takes seconds on a throttled link.
+/// The time allowed for verifying the ZooKeeper ensemble that a mode switch moves the metadata to.
+/// The check reads the znode tree several times, which takes seconds on a throttled link.
 const SLOW_TARGET_CHECKS: Time = 20 * SECOND;
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -29,8 +29,8 @@ const TARGET_LEADERLESS: &str = "the target store has no leader";
 const TARGET_ELECTION_MAX: Time = 4 * SECOND;
 
 impl Client {
-    /// Returns once the cluster is in the other mode, regardless of which client requested the
-    /// switch.
+    /// Switches the cluster between ZooKeeper and raft mode. Returns once the mode has changed,
+    /// even if another client requested the switch.
     pub(super) async fn switch(&mut self) {
         let Some((mut ensemble, controllers)) = self.other_mode.clone() else {
             return self.tell("memory mode cannot be switched");
@@ -79,7 +79,8 @@ impl Client {
 }
 
 /// Finds the active controller, and its [`Hint`] of which metadata store is in use. If several
-/// claim to be active, the newest store generation wins.
+/// claim to be active, picks the one with the highest generation (a counter of mode switches and
+/// recoveries).
 pub(super) async fn find_active(controllers: &[String]) -> Option<(ControllerClient, Hint)> {
     let answers = join_all(controllers.iter().map(|endpoint| describe(endpoint))).await;
     let active = answers.into_iter().flatten().filter(|(_, reply)| reply.active);
@@ -100,8 +101,8 @@ async fn describe_mode(client: &mut ControllerClient) -> Option<DescribeModeRepl
     Some(client.describe_mode(request).await.ok()?.into_inner())
 }
 
-/// Runs `janus mode abort` if the switch's target store is lost or was overwritten with another
-/// store. Returns what blocked the switch.
+/// Runs `janus mode abort` if the metadata store that a mode switch targets stays leaderless or
+/// already holds other data. Returns the reason if it aborted the switch.
 async fn abort_if_blocked(
     mut client: ControllerClient,
     leaderless_since: &mut Option<Time>,
@@ -119,7 +120,7 @@ async fn abort_if_blocked(
     client.change_mode(request).await.ok().map(|_| problem)
 }
 
-/// Asks the active controller to start the switch. The error is the reason why it cannot.
+/// Asks the active controller to start a mode switch. The error is the reason why it cannot.
 async fn ask(mut client: ControllerClient, home: &Store, ensemble: &str) -> Result<(), String> {
     let other = match home.mode() {
         Mode::Raft => Mode::ZooKeeper,

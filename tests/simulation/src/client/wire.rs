@@ -58,17 +58,17 @@ pub fn accept(code: i16) -> Result<(), Failure> {
     }
 }
 
-/// The only entry of a response.
+/// Returns the first entry of a list in a response, or an error if the list is empty.
 pub fn first<T>(entries: impl IntoIterator<Item = T>) -> Result<T, Failure> {
     entries.into_iter().next().ok_or_else(|| Failure::Silence("empty response".into()))
 }
 
 pub struct Wire {
-    /// Replaces the default request timeout. A connection that exceeds it stays open for a while,
-    /// as it would behind a proxy, so that the broker still completes the request.
+    /// Overrides the default request timeout. After a request times out, its connection stays open
+    /// for a while, as it would behind a proxy, so that the broker still completes the request.
     pub timeout: Option<Duration>,
     abandoned: VecDeque<TcpStream>,
-    /// The addresses of broker 1, 2 and so on.
+    /// The broker addresses, indexed by broker id minus 1.
     addresses: Vec<String>,
     connections: BTreeMap<i32, TcpStream>,
     topics: BTreeMap<String, Topic>,
@@ -80,7 +80,7 @@ pub struct Wire {
 
 struct Topic {
     id: Uuid,
-    /// The leader of each partition; negative if it has none.
+    /// The leader's broker id by partition index; negative if the partition has no leader.
     leaders: BTreeMap<i32, i32>,
 }
 
@@ -117,8 +117,8 @@ impl Wire {
     ) -> Result<Vec<R::Response>, Failure> {
         let first_id = self.correlation_id + 1;
         self.correlation_id += requests.len() as i32;
-        // After an error the connection is not used again: the next response would belong to an old
-        // request.
+        // Take the connection out of the pool, so that an error drops it. Otherwise a late response
+        // could be matched to the next request.
         let mut connection = self.connections.remove(&broker);
         let address = self.addresses.get(broker as usize - 1).cloned().unwrap_or_default();
         let exchanged = async {

@@ -18,10 +18,11 @@ use crate::judge::{Record, find_unsynced, now, syncs_every_record};
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::system_calls::kernel;
 
-/// How long a leader may act on stale metadata. Its lease expires within this time.
+/// How long a leader may act on stale metadata: its broker lease expires within this time.
 const OLD_NEWS_MAX: Time = 4 * SECOND;
 
-/// How long a producer retries a batch for a partition that may have lost its earlier ones.
+/// How long a producer retries a batch if the partition may have lost the producer's earlier
+/// batches.
 const DELIVERY_TIMEOUT: Time = 5 * SECOND;
 
 /// The state of an idempotent producer.
@@ -29,7 +30,8 @@ const DELIVERY_TIMEOUT: Time = 5 * SECOND;
 pub struct Session {
     id: i64,
     epoch: i16,
-    /// The next sequence number, by topic id and partition. Everything before it is acknowledged.
+    /// The next sequence number, by topic id and partition. All lower sequence numbers are
+    /// acknowledged.
     sequences: BTreeMap<(Uuid, i32), i32>,
 }
 
@@ -95,8 +97,8 @@ impl Client {
                     Err(_) => {}
                 }
                 match outcome {
-                    // Treat this as a sequence error: a newly elected leader returns it for a
-                    // sequence gap.
+                    // Treat a persistent NOT_LEADER_OR_FOLLOWER after data loss as a sequence
+                    // error: a newly elected leader returns this code for a sequence gap.
                     Err(failure @ Failure::Refused(ErrorCode::NotLeaderOrFollower))
                         if now() > started + DELIVERY_TIMEOUT
                             && it.evidence.borrow().exposure.was_exposed((topic, to.index))
@@ -138,7 +140,8 @@ impl Client {
                 (topic, Outcome::Info, None, format!("acknowledged with acks=1 at {offset}"))
             }
             Some((topic, Ok(offset))) => {
-                // A duplicate of an older batch is acknowledged without an offset.
+                // Treat a negative offset as unknown: a broker acknowledges a duplicate of an older
+                // batch without its offset.
                 let offset = (offset >= 0).then_some(offset);
                 let said = offset.map_or("duplicate".into(), |it| format!("acknowledged at {it}"));
                 (topic, Outcome::Ok, offset, said)
@@ -158,9 +161,10 @@ impl Client {
     /// sent at `sent`.
     fn check_in_sync(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let wanted = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
-        // Skip a leader that is fenced or partitioned: it may keep using its last known ISR while
-        // those followers fetch from it. Test both, because a partitioned broker stays unfenced for
-        // a session timeout after each controller election.
+        // Skip a leader that is fenced or affected by a network partition: it may keep using its
+        // last known ISR while those followers fetch from it. Checking for fencing is not enough,
+        // because a partitioned broker stays unfenced for a session timeout after each controller
+        // election.
         let in_touch = self.metadata.with(|image| image.is_active(broker)) && !is_cut_off(broker);
         let alone_since = self.metadata.alone_since(topic, to.index).filter(|_| in_touch);
         if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
@@ -175,7 +179,8 @@ impl Client {
     /// Checks that with `flush.messages=1` an acknowledged record is synced on the leader, and with
     /// acks=all on the whole ISR.
     fn check_synced(&self, leader: i32, topic: Uuid, to: &Partition, number: u64) {
-        // Skip a topic that was recovered from its logs alone: it has lost its configuration.
+        // Skip a topic that was restored from broker logs without its metadata, because it has lost
+        // its configuration.
         let resource = ConfigResource::Topic(to.topic.as_str().into());
         let has_lost_config = self.evidence.borrow().metadata_lost
             && self.metadata.with(|image| {
@@ -185,8 +190,8 @@ impl Client {
             return;
         }
         let mut brokers = vec![leader];
-        // With acks=all, check the ISR too, unless the metadata was restored and its ISR is
-        // outdated.
+        // With acks=all, also check the followers in the ISR. Skip this while the metadata awaits
+        // recovery, because its ISR may be outdated.
         if self.producer != Producer::Hasty && !self.metadata.awaits_recovery() {
             self.metadata.with(|image| {
                 let partition =
@@ -203,8 +208,8 @@ impl Client {
         }
     }
 
-    /// Checks that a broker that acknowledged an acks=1 request had not lost leadership long before
-    /// `sent`.
+    /// Checks an acknowledged acks=1 request: `broker` must not have lost leadership long before
+    /// the request's send time, `sent`.
     fn check_leads(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let Some((leader, since)) = self.metadata.leading(topic, to.index) else { return };
         // Skip the check if no other broker can have taken over: the partition is deleted, or is
@@ -286,8 +291,8 @@ impl Client {
         Ok(answer.base_offset)
     }
 
-    /// Checks that a new producer id is unique. Brokers would drop a second owner's batches as
-    /// duplicates.
+    /// Checks that a new producer id is unique. If two producers shared an id, brokers would drop
+    /// the batches of one as duplicates.
     pub(super) fn check_producer_id(&self, id: i64) -> Result<(), Failure> {
         let mut evidence = self.evidence.borrow_mut();
         if evidence.producer_ids.insert(id) {
@@ -310,8 +315,8 @@ impl Client {
             accept(answer.error_code)?;
             let (id, epoch) = (answer.producer_id, answer.producer_epoch);
             if let Err(duplicate) = self.check_producer_id(id) {
-                // Back off after a duplicate producer id. Quick retries would exhaust the
-                // duplicates, and so hide a broker that still assigns them after the metadata
+                // Back off after receiving a duplicate producer id. Quick retries would use up all
+                // duplicate ids, and so hide a broker that still assigns them after a metadata
                 // recovery.
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 return Err(duplicate);
@@ -322,7 +327,8 @@ impl Client {
     }
 }
 
-/// The header that holds a record's number. Unlike the value, it also exists in a tombstone.
+/// The key of the record header that holds a record's unique number. A header is used because a
+/// tombstone has no value.
 const NUMBER: &[u8] = b"number";
 /// The prefix of record keys written in transactions. These keys are checked separately, because
 /// their latest value depends on which transactions committed.

@@ -1,4 +1,4 @@
-//! The part of a controller process that all modes share.
+//! The part of a simulated controller process that does not depend on the kind of metadata store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,15 +68,16 @@ impl ControllerProcess {
         Self { me, security, listener, node, metadata: site.metadata.clone() }
     }
 
-    /// Serves until `stop` resolves, with a fixed store and no mode switches.
+    /// Runs the controller on one fixed metadata store, without mode switches, until `stop`
+    /// resolves.
     pub async fn run(self, quorum: Arc<dyn Quorum>, stop: Stop) {
         let quorum = self.metadata.watch(super::succession::StoreName::Quorum(Uuid::nil()), quorum);
         let multiplexer = StoreMultiplexer::fixed(self.me.id, quorum);
         self.run_in(multiplexer, stop).await;
     }
 
-    /// Serves until `stop` resolves. The multiplexer must wrap every store that it opens with
-    /// [`Metadata::watch`].
+    /// Runs the controller until `stop` resolves. `multiplexer` must wrap every metadata store that
+    /// it opens with [`Metadata::watch`], so that the checker sees all commits.
     pub async fn run_in(self, multiplexer: StoreMultiplexer, stop: Stop) {
         let id = self.me.id;
         let stop = async move {

@@ -1,4 +1,4 @@
-//! The servers' disks as an operator handles them: formatted, backed up, restored and corrupted.
+//! Operations on the simulated servers' disks: formatting, backup, restore and corruption.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -37,13 +37,13 @@ impl Cluster {
         [self.data(node)].into_iter().chain(second).collect()
     }
 
-    /// The first or second data directory of a broker, or its only one.
+    /// A broker's data directory `number` (1 or 2). If the broker has only one, returns that one.
     pub fn directory(&self, node: NodeId, number: usize) -> PathBuf {
         let mut directories = self.directories(node);
         directories.swap_remove((number - 1) % directories.len())
     }
 
-    /// The directory of a broker's replica, which may not exist.
+    /// The path of a partition's log directory on a broker. The directory may not exist.
     pub fn replica(&self, node: NodeId, of: &Partition) -> PathBuf {
         let mut directories = self.directories(node);
         directories.sort_by_key(|it| {
@@ -60,8 +60,8 @@ impl Cluster {
         let key = [&topic.as_bytes()[..], &partition.to_be_bytes()].concat();
         let recorded = self.directories(node).into_iter().filter_map(|directory| {
             let slots = fs::read(directory.join("janus-high-watermarks")).ok()?;
-            // Each fixed-size slot of the high watermark file starts with a CRC, the key and the
-            // offset.
+            // Find the partition's slot in the high watermark file. Each fixed-size slot starts
+            // with a 4-byte CRC, then the topic id and partition, then the offset.
             let mut entries = slots.chunks_exact(HIGH_WATERMARK_SLOT_BYTES);
             let entry = entries.find_map(|slot| slot[4..].strip_prefix(&*key))?;
             Some(i64::from_be_bytes(*entry.first_chunk()?))
@@ -69,7 +69,8 @@ impl Cluster {
         recorded.max().unwrap_or(0)
     }
 
-    /// The chroot that holds the metadata. None: the cluster is not in ZooKeeper mode.
+    /// The ZooKeeper chroot that holds the metadata, or `None` if the cluster is not in ZooKeeper
+    /// mode.
     pub fn chroot(&self) -> Option<String> {
         let Some(mode) = self.metadata.with(|image| image.mode.clone()) else {
             return (self.first_mode == Mode::Zookeeper).then(|| zookeeper::CHROOT.to_owned());
@@ -117,8 +118,8 @@ impl Cluster {
         }
     }
 
-    /// Rolls back only the raft logs of a stopped controller, as a write-ahead log does whose
-    /// replay ends early.
+    /// Rolls back only the raft logs of a stopped controller to `backup`. This simulates a
+    /// write-ahead log whose replay ends early.
     pub fn restore_raft_logs(&self, node: NodeId, backup: &Backup) {
         self.persistent.logs.restore(node, &backup.disks[node].raft_logs);
     }

@@ -1,7 +1,8 @@
-//! Checks that a server capped at an older feature level is never sent anything newer.
+//! Checks that a server that is capped at an older feature level is never sent metadata records of
+//! a newer level.
 //!
-//! A capped server is the current code and would decode every record, so the checks look at what is
-//! committed.
+//! A capped server runs the current code and could decode every record, so the checks inspect the
+//! committed records instead.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ impl Levels {
     }
 
     /// Checks a metadata commit against the servers' feature levels. `before` is the finalized
-    /// level before `records`, and `image` the result.
+    /// level before the commit of `records`, and `image` is the metadata after it.
     pub fn check(
         &mut self,
         before: Level,

@@ -69,7 +69,7 @@ struct Known {
     directory_ids: BTreeMap<ControllerId, Uuid>,
 }
 
-/// An active broker that left an ISR, though it still has a replica.
+/// The removal of an unfenced broker from the ISR of a partition that it still has a replica of.
 pub struct IsrRemoval {
     pub at: Time,
     /// The election time of the controller that shrank the ISR, taken from its first metadata
@@ -85,8 +85,8 @@ impl Metadata {
         Self(Arc::new(Mutex::new(Known { healing, ..Known::default() })))
     }
 
-    /// Wraps a store that a controller has opened, so that it reports everything that it loads and
-    /// commits.
+    /// Wraps a metadata store that a controller has opened, so that every load and commit is
+    /// reported to this observer.
     pub fn watch(&self, name: StoreName, quorum: Arc<dyn Quorum>) -> Arc<dyn Quorum> {
         let number = {
             let mut known = self.lock();
@@ -130,8 +130,8 @@ impl Metadata {
 
     /// When the ISR of a replicated partition shrank to only its leader.
     pub fn alone_since(&self, topic: Uuid, partition: i32) -> Option<Time> {
-        // Count from the last controller election at the earliest: the previous controller may have
-        // failed before the ISR change reached the leader.
+        // Return a time no earlier than the last controller election: the previous controller may
+        // have failed before the ISR change reached the leader.
         let known = self.lock();
         known.alone_since.get(&(topic, partition)).map(|since| known.elected_at.max(*since))
     }
@@ -199,8 +199,8 @@ impl Metadata {
             known.alone_since.clear();
             known.leading.clear();
             if !tampered {
-                // Reload the metadata image from the active store. While that store awaited
-                // recovery, this observer missed the commits whose response was lost.
+                // Reload the image from the active metadata store. While the checks were suspended,
+                // this observer missed any commit whose response was lost.
                 known.image = known.succession.image();
             }
         }
@@ -255,7 +255,8 @@ impl Known {
         }
     }
 
-    /// Reloads the image of the active store, which may contain commits whose response was lost.
+    /// Reloads the image of the active metadata store, which may contain commits whose response was
+    /// lost.
     fn reload(&mut self) {
         let image = self.succession.image();
         let deleted =
@@ -469,8 +470,8 @@ impl MetadataStore for WatchedStore {
                 known.image = known.succession.image();
                 known.count_deletions(&before, records);
                 known.note_forgotten_topics(&before);
-                // After a metadata recovery, check that no leader epoch of the lost store is
-                // reused.
+                // After a metadata recovery, check that no leader epoch from before the metadata
+                // loss is reused.
                 if known.succession.recovered_generation() > 0 {
                     known.check_leaders(records);
                 }

@@ -62,8 +62,8 @@ pub trait ControlPlane {
     /// may be restarted after any exit, so persistent state belongs in files under `Site::folder`.
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()>;
 
-    /// Called when a node starts or resumes, or is stopped, killed or frozen. Modes with their own
-    /// failure detection ignore it.
+    /// Called with `true` when a node starts or resumes, and with `false` when it is stopped,
+    /// killed or frozen. Control planes with their own failure detection ignore the call.
     fn takes_part(&mut self, _node: NodeId, _takes_part: bool) {}
 }
 
@@ -120,7 +120,7 @@ pub struct Site {
     pub server: Option<Server>,
 }
 
-/// Resolves at SIGTERM.
+/// A future that resolves when the simulated process receives SIGTERM.
 pub type Stop = oneshot::Receiver<()>;
 
 /// `node.id` of a broker or controller.
@@ -157,8 +157,8 @@ pub struct Cluster {
     /// The paths of replicas that faults made unreadable, oldest first. Their log directories may
     /// have gone offline.
     pub unreadable_replicas: Vec<PathBuf>,
-    /// The highest supported feature level of each server that still simulates an older release. It
-    /// applies when the server starts.
+    /// By node, the highest feature level supported by each server that still simulates an older
+    /// release. A change takes effect when the server next starts.
     pub caps: BTreeMap<NodeId, i16>,
     /// Every start of a broker process: its id and the time.
     pub broker_starts: Vec<(i32, Time)>,
@@ -289,7 +289,8 @@ impl Cluster {
         self.world.start(node, process);
     }
 
-    /// Whether a server does not support the finalized feature level. Its next start upgrades it.
+    /// Whether the finalized feature level is higher than this server supports. Such a server is
+    /// upgraded at its next start.
     pub fn is_outdated(&self, node: NodeId) -> bool {
         self.caps.get(&node).is_some_and(|cap| *cap < self.metadata.with(|image| image.level()))
     }
@@ -300,7 +301,8 @@ impl Cluster {
         self.takes_part(node, false);
     }
 
-    /// SIGTERM: the process keeps running until its graceful shutdown completes.
+    /// Sends SIGTERM to a node's process, which keeps running until its graceful shutdown
+    /// completes.
     pub fn terminate(&mut self, node: NodeId) {
         if let Some(terminate) = self.terminations.remove(&node) {
             // Ignore a send error: the process may have exited already.
@@ -341,8 +343,8 @@ impl Cluster {
         self.layout.broker_nodes().map(address).collect()
     }
 
-    /// A directory as `log.dirs` names it. Brokers with several report absolute paths, which must
-    /// be the same in every run.
+    /// The path to write in `log.dirs` for `directory`. Brokers with several log directories report
+    /// absolute paths, so these get a fixed prefix that is the same in every run.
     fn log_dir(&self, directory: &Path) -> PathBuf {
         match self.two_log_directories {
             true => Path::new(WORKING_DIRECTORY).join(directory),

@@ -1,8 +1,8 @@
-//! The raft logs of the controllers.
+//! The raft logs of the simulated controllers.
 //!
-//! Everything is production code except the store of the log, which is in memory instead of
-//! RocksDB. Like RocksDB, which buffers its writes in the process, it loses unsynced entries when
-//! the process ends. Snapshots are files.
+//! The raft implementation is production code, but the log is stored in memory instead of RocksDB.
+//! As with RocksDB, which buffers writes in the process, unsynced entries are lost when the process
+//! ends. Snapshots are files.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +17,8 @@ use crate::system_calls::kernel;
 
 /// How long a sync takes on a disk without faults.
 const SYNC_TIME: Duration = Duration::from_millis(1);
-/// The raft entries between two snapshots. It is low, so that short runs also take snapshots.
+/// The number of raft log entries between two snapshots. It is low, so that even short runs take
+/// snapshots.
 pub const SNAPSHOT_AFTER_ENTRIES: u64 = 50;
 
 /// The raft logs of all controllers, with one simulated disk per controller and quorum. Clones
@@ -26,8 +27,8 @@ pub const SNAPSHOT_AFTER_ENTRIES: u64 = 50;
 pub struct Logs(Arc<Mutex<BTreeMap<(NodeId, Uuid), MemoryDisk>>>);
 
 impl Logs {
-    /// Called when a process starts: its logs lose a random part of what the previous process left
-    /// unsynced.
+    /// Discards a random part of the raft entries that a node's previous process left unsynced.
+    /// Called when a process starts.
     pub fn restart(&self, node: NodeId) {
         let disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (_, disk) in disks.range((node, Uuid::nil())..=(node, Uuid::max())) {

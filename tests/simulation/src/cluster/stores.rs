@@ -1,5 +1,5 @@
-//! Controllers in raft or ZooKeeper mode. They open their stores as the real program does, so they
-//! can switch modes and take part in a recovery.
+//! Simulated controllers in raft or ZooKeeper mode. They open their metadata stores as
+//! `janus-controller` does, so they can switch modes and take part in a metadata recovery.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl ControlPlane for Persistent {
 
 async fn run(site: Site, logs: Logs, stop: Stop) {
     let id = super::id_of(site.node);
-    // The directory stays locked until the process exits.
+    // Open the data directory, and hold its lock until the process exits.
     let directory = match directory::open(&site.folder, id, None) {
         Ok(directory) => Arc::new(directory),
         Err(error) => return tracing::error!("controller {id} ended: {error}"),
@@ -67,8 +67,8 @@ async fn run(site: Site, logs: Logs, stop: Stop) {
     }
 }
 
-/// The production stores, except that raft logs are in memory and no work is moved to other
-/// threads.
+/// Opens metadata stores as in production, except that raft logs are in memory and all work stays
+/// on the simulation thread.
 struct SimulatedStores {
     real: ControllerStores,
     node: NodeId,

@@ -1,8 +1,8 @@
 //! Tracks which metadata store is active across mode switches, from the controllers' loads and
 //! commits.
 //!
-//! It checks each commit: only one store accepts changes at a time, and its successor starts with
-//! all of them.
+//! Each commit is checked: only one store may accept changes at a time, and a newly active store
+//! must contain every change that the previous one accepted.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use metadata::{ClusterImage, ControllerEpoch, ModeRecord, Offset, Position, Reco
 /// Identifies a metadata store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoreName {
-    /// A ZooKeeper chroot, numbered by how many the operator abandoned before it.
+    /// A ZooKeeper chroot. The number is how many times the simulated operator has moved on to a
+    /// new chroot.
     Chroot(usize),
     Quorum(Uuid),
 }
@@ -20,13 +21,15 @@ pub enum StoreName {
 /// The suffix that the operator appends to a ZooKeeper chroot that is already in use.
 pub const NEW_CHROOT: &str = "-new";
 
-/// The maximum length of a reported difference between two stores.
+/// The maximum number of characters with which an error message describes how two metadata stores
+/// differ.
 const DIFFERENCE_CHARS_MAX: usize = 300;
 
 #[derive(Default)]
 pub struct Succession {
     stores: BTreeMap<StoreName, Contents>,
-    /// The active store and its generation. `None` until a store is opened.
+    /// The active metadata store and its generation (a counter of mode switches and recoveries).
+    /// `None` until a store is opened.
     serving: Option<(StoreName, u32)>,
     /// Whether a fault has wiped, replaced or corrupted a metadata store. Until the operator has
     /// recovered it, stores may roll back or diverge.
@@ -35,7 +38,8 @@ pub struct Succession {
     /// replaced store awaits recovery.
     used: Option<(StoreName, ControllerEpoch)>,
     /// The generation (a counter of mode switches and recoveries) that the last metadata recovery
-    /// started. Replaced stores may still accept writes, which have no effect.
+    /// started. Metadata stores of earlier generations may still accept writes, which have no
+    /// effect.
     recovered_generation: u32,
 }
 
@@ -59,8 +63,8 @@ pub enum Commit {
     Copy,
     /// A commit that made the next metadata store the active one.
     Succession,
-    /// A change in the active store while the checks are suspended because a store was wiped or
-    /// replaced. It need not build on the previous metadata image.
+    /// A change in the active metadata store while the checks are suspended, because a fault wiped
+    /// or replaced a store. The change may be inconsistent with the previous metadata image.
     Unverified,
 }
 
@@ -114,7 +118,8 @@ impl Succession {
         serving.map(|it| it.image.clone()).unwrap_or_default()
     }
 
-    /// Records that the leader of `store` has loaded `image`.
+    /// Records that the controller that leads the metadata store `store` has loaded `image` from
+    /// it.
     pub fn loaded(
         &mut self,
         store: StoreName,
@@ -129,8 +134,8 @@ impl Succession {
         if self.tampered {
             return Ok(());
         }
-        // Check whether this store is now active: the activating commit's response may have been
-        // lost.
+        // Check whether this metadata store has become the active one. The commit that activated it
+        // may have gone unobserved, if its response was lost.
         self.succeed(store).map(drop)
     }
 
@@ -179,8 +184,8 @@ impl Succession {
         if serving == store {
             return Ok(Commit::Change);
         }
-        // Allow the old store to commit the mode record that ends a switch: the new store may
-        // become active before that commit's response arrives.
+        // Allow the previous metadata store to commit the `Mode` record that ends a mode switch:
+        // the new store may become active before that commit's response arrives.
         let leaves = |record: &Record| matches!(record, Record::Mode(it) if it.generation > epoch.generation);
         if decides && epoch.generation < generation && !records.iter().any(leaves) {
             return Err(format!(
@@ -192,9 +197,11 @@ impl Succession {
         Ok(Commit::Copy)
     }
 
-    /// Classifies a commit and tracks the active store while a wiped or replaced store awaits
-    /// recovery. A store counts as active if a recovery created it, it committed a broker's
-    /// request, or the active store switched to it.
+    /// Classifies a commit, and tracks which metadata store is active, while a wiped or replaced
+    /// store awaits recovery. A store counts as active in any of these cases:
+    /// - A metadata recovery created it.
+    /// - It committed a broker's request.
+    /// - A mode switch moved the metadata to it from the active store.
     fn follow(&mut self, store: StoreName, epoch: ControllerEpoch, records: &[Record]) -> Commit {
         let generation = epoch.generation;
         let image = &self.stores[&store].image;
@@ -224,7 +231,8 @@ impl Succession {
         Commit::Unverified
     }
 
-    /// Whether `store` has just become active. Fails unless it contains its predecessor's metadata.
+    /// Returns whether `store` has just become the active metadata store. Returns an error if it
+    /// then lacks changes that the previous store accepted.
     fn succeed(&mut self, store: StoreName) -> Result<bool, String> {
         let (Some((left, generation)), Some(next)) = (self.serving, self.stores.get(&store)) else {
             return Ok(false);
@@ -242,8 +250,8 @@ impl Succession {
         let same = |record: &Record| !matches!(record, Record::Mode(_) | Record::Copied(_));
         let lacks: Vec<Record> = next.image.delta(&before).into_iter().filter(same).collect();
         if lacks.is_empty() {
-            // Accept extra changes in the new store: they come from commits whose response was
-            // lost.
+            // The new metadata store lacks nothing. Extra changes in it are allowed, because they
+            // come from commits whose response was lost.
             return Ok(true);
         }
         let lacks: String = format!("{lacks:?}").chars().take(DIFFERENCE_CHARS_MAX).collect();

@@ -22,8 +22,8 @@ struct CorruptBatch {
     partition: Partition,
     node: NodeId,
     offsets: Range<i64>,
-    /// `offsets` plus the adjacent offset gaps. A replica can tell that compaction left a gap only
-    /// while the batches on both sides of it are intact.
+    /// The corrupt batch's `offsets`, widened by the offset gaps on both sides. A replica can prove
+    /// that compaction caused a gap only while both neighboring batches are intact.
     extent: Range<i64>,
 }
 
@@ -92,8 +92,8 @@ impl Corruption {
     }
 
     /// Returns the partitions in which a fault or reassignment has just removed the last intact
-    /// replica of a corrupt batch. It checks only after those events, so a broker that deletes the
-    /// last intact replica itself is still reported.
+    /// copy of a corrupt batch. The check runs only after those events, so that a broker that
+    /// itself deletes the last intact copy is still reported as a bug.
     pub fn unrepairable(&mut self, cluster: &Cluster, after_fault: bool) -> Vec<(LogId, String)> {
         let mut found = Vec::new();
         for batch in &self.batches {
@@ -116,8 +116,8 @@ impl Corruption {
         self.batches.iter().map(|it| (it.log, &it.partition, id_of(it.node)))
     }
 
-    /// Whether another replica has the data to repair `batch`. Replicas that may have missed a
-    /// tombstone that was compacted away below offset `purged` do not count.
+    /// Whether another replica has the data to repair `batch`. Compaction has removed tombstones
+    /// below offset `purged`; a replica that may have missed one of them does not count.
     fn has_intact_copy(&self, cluster: &Cluster, batch: &CorruptBatch, purged: i64) -> bool {
         let nodes = replicas_of(cluster, batch.log).into_iter().map(|id| id as usize - 1);
         nodes.filter(|node| *node != batch.node).any(|node| {
@@ -207,8 +207,8 @@ fn stored_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
     found
 }
 
-/// Reads a replica's checkpointed recovery point, above which log recovery treats corruption as a
-/// torn write.
+/// Reads a replica's checkpointed recovery point. Above that offset, log recovery treats corruption
+/// as a torn write.
 fn checkpointed_recovery_point(directory: &Path, of: &Partition) -> Option<i64> {
     if files_in(directory).any(|it| it.ends_with("truncated-recovery-point")) {
         return None;

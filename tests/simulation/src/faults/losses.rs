@@ -30,7 +30,8 @@ pub enum Loss {
 struct Event {
     broker: i32,
     loss: Loss,
-    /// The broker's incarnation id at the failure. It has restarted once it registers with another.
+    /// The broker's incarnation id at the time of the failure. A registration with a different id
+    /// shows that the broker has restarted.
     incarnation: Option<Uuid>,
 }
 
@@ -39,7 +40,7 @@ struct Event {
 pub struct Losses(BTreeMap<LogId, Vec<Event>>);
 
 impl Losses {
-    /// Records a failure for every partition on a broker that stops.
+    /// Records a replica failure of kind `loss` for every partition on `broker`, which is stopping.
     pub fn note(&mut self, image: &ClusterImage, broker: i32, loss: Loss) {
         let incarnation = image.brokers.get(&broker).map(|it| it.incarnation);
         for partition in image.partitions_on(broker) {
@@ -50,9 +51,9 @@ impl Losses {
         }
     }
 
-    /// Forgets the partitions that have recovered, and returns those that have lost more than the
-    /// failure model allows. `unreadable` lists the brokers on which a partition is now corrupt or
-    /// in a missing directory.
+    /// Stops tracking partitions that have recovered, and returns those that have lost more data
+    /// than the durability guarantee covers. `unreadable` lists the brokers whose replica of a
+    /// partition is corrupt or in a missing directory.
     pub fn review(
         &mut self,
         history: &History,

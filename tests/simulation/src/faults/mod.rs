@@ -1,9 +1,9 @@
-//! Starts and ends the faults of a history on schedule.
+//! Starts and ends the faults of a history (a test scenario) on schedule.
 //!
-//! In a history with `overlap`, a fault waits only for an earlier one on the same process, disk or
-//! link, and `storage` determines which guarantees remain. In other histories a fault also waits
-//! until it cannot exceed the failure model. A process that exits unexpectedly is restarted, as by
-//! a service manager.
+//! If the scenario sets `overlap`, a fault waits only for an earlier one on the same process, disk
+//! or link, and `storage` determines which guarantees remain. Otherwise a fault also waits until
+//! the cluster is required to tolerate it. A process that exits unexpectedly is restarted, as by a
+//! service manager.
 
 mod corruption;
 mod losses;
@@ -50,18 +50,19 @@ pub struct Faults {
     /// Pending faults, ordered by start time.
     coming: VecDeque<(Time, Fault)>,
     active: Vec<(Time, FaultKind)>,
-    /// Brokers that stopped uncleanly since all ISRs were full.
+    /// The brokers that have stopped uncleanly since all ISRs were last full.
     stopped: BTreeSet<i32>,
     /// Whether a client may reassign a partition to two brokers.
     has_reassignments: bool,
     /// Whether one of the `stopped` brokers lost data.
     lossy: bool,
-    /// The incarnation ids of stopped brokers. An ISR with such a broker is not full until it has
-    /// registered again.
+    /// The last incarnation id of each stopped broker, by broker id. An ISR that contains one of
+    /// these brokers does not count as full until the broker has registered again.
     old_incarnations: BTreeMap<i32, metadata::Uuid>,
-    /// The start of the first fault from which the cluster has not fully recovered.
+    /// The start time of the earliest fault from which the cluster has not fully recovered.
     disturbed_since: Option<Time>,
-    /// The start of the period in which a fault may have kept a running follower from fetching.
+    /// Since when faults may have kept a running follower from fetching. `None` once the cluster
+    /// has recovered.
     unheard_since: Option<Time>,
     /// The end of the last interruption of follower fetches that was long enough to shrink an ISR.
     silence_ended_at: Option<Time>,
@@ -148,7 +149,8 @@ impl Faults {
         if is_whole {
             cluster.metadata.with(|image| evidence.end_exposure(image));
             (self.stopped, self.lossy, self.old_incarnations) = Default::default();
-            // Allow a second for a broker that missed the creation of a topic to catch up.
+            // Count the cluster as recovered only after one fault-free second, so that a broker
+            // that missed a topic's creation can catch up.
             let is_calm = evidence.calm_since.is_some_and(|since| now >= since + SECOND);
             self.disturbed_since = self.disturbed_since.filter(|_| !is_calm);
             if self
@@ -188,7 +190,7 @@ impl Faults {
                 continue;
             }
             if !self.is_allowed(&fault.what, &cluster.layout) {
-                // Later faults wait too, to preserve their order.
+                // Postpone this fault, and all later ones to preserve their order.
                 self.coming.push_front((now + RETRY, fault));
                 break;
             }
@@ -251,8 +253,8 @@ impl Faults {
                 && at <= elected_at + RECONNECT_MAX
     }
 
-    /// The latest fault and its start time, if it is older than `time` and no fault has ended
-    /// since.
+    /// The latest fault and its start time, if it began more than the duration `time` ago and no
+    /// fault has ended since.
     pub fn newest_for(&self, time: Time) -> Option<(&FaultKind, Time)> {
         let (fault, since) = self.newest.as_ref().filter(|_| !self.incident.is_open())?;
         (now() > since + time).then_some((fault, *since))
@@ -322,8 +324,9 @@ impl Faults {
                     return "; nothing corrupted: the recovery point may not be checkpointed"
                         .into();
                 }
-                // Skip the fault if another broker is corrupt too: corruption stays undetected
-                // until it is read, so a reassignment may remove the intact replica.
+                // Skip the fault if another broker already has a corrupt log. Corruption stays
+                // undetected until it is read, so a reassignment could remove the last intact
+                // replica.
                 if self.has_reassignments && evidence.damaged.iter().any(|it| *it != id_of(node)) {
                     return "; nothing corrupted: this may become the last intact replica".into();
                 }
@@ -497,8 +500,9 @@ impl Faults {
             let at = |fault| process_of(fault).map(|it| node_of(it, &cluster.layout));
             let meant = self.active.iter().any(|(_, it)| at(it) == Some(node));
             if cluster.is_outdated(node) && !meant {
-                // Kill the server so that it restarts upgraded: a higher feature level was
-                // finalized between its rollback and its registration.
+                // Kill the server so that it restarts upgraded. It was rolled back to an older
+                // release, but the cluster finalized a higher feature level before it could
+                // register.
                 cluster.kill(node);
             }
             if !cluster.world.runs(node) && !meant {

@@ -76,8 +76,8 @@ impl Incident {
         self.stage = Stage::Open;
     }
 
-    /// Gives a controller that exited because of a corrupt raft log a new disk, as the runbook
-    /// says.
+    /// Handles a server's exit: if it is a controller with a corrupt raft log, gives it an empty
+    /// disk, as the recovery runbook prescribes.
     pub(super) fn exited(&mut self, node: NodeId, cluster: &Cluster, evidence: &mut Evidence) {
         if self.corrupt.remove(&node) {
             evidence.tell("operator", format!("formatted a new disk for node {}", id_of(node)));
@@ -126,8 +126,9 @@ impl Faults {
         }
     }
 
-    /// If a partition's only replica has a log in both log directories, renames one with a `-stray`
-    /// suffix, as an operator would. The partition is offline until then.
+    /// If a partition's only replica exists in both log directories of its broker, renames one of
+    /// the two logs with a `-stray` suffix, as an operator would. The partition is offline until
+    /// then.
     fn choose_among_two_logs(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
         let image = cluster.metadata.image();
         for partition in image.partitions.values() {
@@ -217,7 +218,8 @@ impl Faults {
             None => {
                 cluster.metadata.set_tampered(true);
                 // Count even a temporary disk swap as metadata loss if the cluster can switch
-                // modes: a switch may move the metadata onto the disks that are removed afterwards.
+                // modes: a mode switch may move the metadata onto the temporary disks, which are
+                // removed afterwards.
                 let is_lost = is_permanent || cluster.other_mode().is_some();
                 runbook.metadata_lost |= is_lost;
                 evidence.store_tampered = true;
@@ -338,8 +340,8 @@ impl Faults {
         Ok(())
     }
 
-    /// Kills servers and keeps them down until `until`, or until an active fault of theirs ends if
-    /// that is later.
+    /// Kills `servers` and keeps them down until `until`. A server with another active fault stays
+    /// down until that fault ends, if that is later.
     pub(super) fn kill_until(&mut self, servers: &[Machine], until: Time, cluster: &mut Cluster) {
         for server in servers {
             let node = node_of(*server, &cluster.layout);
@@ -357,9 +359,9 @@ impl Faults {
     }
 }
 
-/// Whether `node` alone knows some partition's latest high watermark, and no running ISR member can
-/// take over. If it then leads with an older log and unclean recovery is off, its followers
-/// truncate committed records, as in Kafka.
+/// Whether, for some partition, only broker `node` has the latest high watermark and no running ISR
+/// member can take over. If that broker then leads with an older log and unclean recovery is off,
+/// its followers truncate committed records, as in Kafka.
 fn is_only_witness(node: NodeId, cluster: &Cluster) -> bool {
     let image = cluster.metadata.image();
     let others = || cluster.layout.broker_nodes().filter(|it| *it != node);

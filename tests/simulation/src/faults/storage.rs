@@ -1,5 +1,5 @@
-//! Injects the storage faults that may exceed the failure model, and tells the checker which
-//! partitions lose their durability guarantee.
+//! Injects storage faults, which may destroy more data than the cluster must tolerate, and tells
+//! the checker which partitions lose their durability guarantee.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -18,10 +18,11 @@ use crate::system_calls::kernel;
 
 /// How long a scheduled power cut waits for the broker activity that triggers it.
 pub(super) const TRIGGER_WINDOW: Time = 2 * SECOND;
-/// The scrubber must get every corrupt batch repaired within this time after the last fault.
+/// How long after the last fault the scrubber (the background scan for corruption) may take to get
+/// every corrupt batch repaired.
 const SCRUB_MAX: Time = 15 * SECOND;
-/// How long the simulated operator waits before restarting a broker whose failed disk works again
-/// and is still needed.
+/// How long the simulated operator waits before restarting a broker to bring a repaired disk back
+/// online, if the data on that disk is still needed.
 const RESTART_AFTER: Time = 3 * SECOND;
 
 #[derive(Default)]
@@ -29,7 +30,8 @@ pub(super) struct Storage {
     pub(super) history: Rc<History>,
     losses: Losses,
     corruption: Corruption,
-    /// The armed power cut triggers: the node, and its downtime once the trigger fires.
+    /// The power cuts that wait for a triggering broker activity: the node, and how long it stays
+    /// down once the power is cut.
     armed: Vec<(NodeId, Time)>,
     /// Whether a fault has destroyed data since the last call of `review_losses`.
     has_destroyed: bool,
@@ -54,7 +56,8 @@ impl Storage {
         }
     }
 
-    /// The location of a corrupt batch that is not repaired yet, if the scrubber is enabled.
+    /// Describes where a corrupt batch is still unrepaired. `None` if there is none, or if the
+    /// scrubber (the background scan for corruption) is disabled.
     fn unscrubbed(&self, evidence: &Evidence) -> Option<String> {
         self.history.setting("janus.log.scrub.interval.ms")?;
         let mut remaining = self.corruption.remaining();
@@ -86,7 +89,7 @@ impl Faults {
                 let node = node_of(*on, &cluster.layout);
                 let corrupted = self.storage.corruption.inject(cluster, of, node);
                 // Count the corruption as data loss: without this batch, the replica may be unable
-                // to prove that an adjacent offset gap came from compaction.
+                // to prove that compaction caused an adjacent offset gap.
                 self.storage.has_destroyed |= corrupted.is_some();
                 self.bad_disks.insert(id_of(node));
                 return Ok(format!("; {}", corrupted.ok_or("no flushed batch has another copy")?));
@@ -142,8 +145,8 @@ impl Faults {
         }
     }
 
-    /// Suspends the durability checks of partitions that have lost more than the failure model
-    /// allows, and alerts the simulated operator.
+    /// Suspends the durability checks of partitions that have lost more data than the cluster must
+    /// tolerate, and alerts the simulated operator.
     pub fn review_losses(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
         let Storage { history, losses, corruption, has_destroyed, unproven_elections, .. } =
             &mut self.storage;
@@ -201,8 +204,8 @@ impl Faults {
         }
     }
 
-    /// Restarts brokers whose failed log directory works again and may have the last copy of a
-    /// partition or batch. The directory stays offline until such a restart.
+    /// Restarts each broker that has a repaired log directory which may hold the last copy of a
+    /// partition or batch. A failed log directory stays offline until its broker restarts.
     pub(super) fn restart_repaired_brokers(
         &mut self,
         cluster: &mut Cluster,
@@ -234,7 +237,8 @@ impl Faults {
         }
     }
 
-    /// Whether every corrupt batch is repaired, or the scrubber is disabled.
+    /// Whether every corrupt batch is repaired. Always true if the scrubber (the background scan
+    /// for corruption) is disabled.
     pub fn is_scrubbed(&self, evidence: &Evidence) -> bool {
         self.storage.unscrubbed(evidence).is_none()
     }

@@ -1,5 +1,5 @@
-//! Clients that run many requests in one step: transactional producers, polling consumers and group
-//! members.
+//! Definitions of the simulated clients that send many requests in a single scenario step:
+//! transactional producers, polling consumers and group members.
 
 use kafka::ApiKey;
 
@@ -19,7 +19,8 @@ pub struct TransactionalProducer {
     /// The longest time between the last write and the end of a transaction.
     pub hold_ms: u64,
     pub timeout_ms: u64,
-    /// Each transaction consumes one record of this partition and commits its offset.
+    /// The input partition, if any. Each transaction consumes one of its records and commits the
+    /// offset.
     pub input: Option<Partition>,
     /// Whether the last transaction is left open, as after a crash.
     pub abandons: bool,
@@ -76,8 +77,8 @@ impl Member {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct DelayedConnections {
     pub count: u32,
-    /// The API to delay. `Fetch`, and responses to `AddPartitionsToTxn`, match only between
-    /// brokers.
+    /// The API whose requests or responses are delayed. `Fetch` traffic and `AddPartitionsToTxn`
+    /// responses are delayed only on connections between brokers.
     pub api: ApiKey,
     /// Whether the response is delayed instead of the request.
     pub responses: bool,

@@ -4,8 +4,8 @@ use super::generate::Draw;
 use super::situations::add_fault;
 use super::{FaultKind, History, Machine, Operation};
 
-/// The wall clock jump that expires committed offsets. Runs are shorter than even the minimum
-/// `offsets.retention.minutes`.
+/// How far the wall clock jumps to expire committed offsets. The jump is needed because runs are
+/// shorter than even the minimum `offsets.retention.minutes`.
 const JUMP_MS: i64 = 90_000;
 
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
@@ -14,7 +14,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     history.set("transactional.id.expiration.ms", draw.between(50, 2_000));
     let interval_ms = draw.between(100, 1_000);
     history.set("transaction.remove.expired.transaction.cleanup.interval.ms", interval_ms);
-    // Do not expire offsets under a consume-transform-produce loop: it would read its input again.
+    // Do not expire offsets if the scenario has a consume-transform-produce loop, which would then
+    // read its input again.
     if history.operations().any(|it| matches!(it, Operation::Transact(it) if it.input.is_some())) {
         return;
     }

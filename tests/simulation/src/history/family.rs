@@ -9,8 +9,8 @@ use mutants::Mutant;
 pub enum Family {
     /// Power cuts around the segment rolls of compacted topics.
     Roll,
-    /// Outdated logs, from `-stray` directories or restored disks, come back into use after the
-    /// other replicas have compacted their tombstones away.
+    /// Outdated logs come back into use, from `-stray` directories or restored disks, after the
+    /// other replicas have compacted tombstones away.
     Return,
     /// New producers pipeline their first batches through outages and failovers.
     Pipeline,
@@ -31,8 +31,8 @@ pub enum Family {
 }
 
 impl Family {
-    /// The fault families that scenarios are generated from by default. Any other is experimental,
-    /// and needs `--family`.
+    /// The fault families (groups of generated scenarios) that are enabled by default. All others
+    /// are experimental, and need `--family`.
     pub const ON: &[Self] = &[
         Self::Roll,
         Self::Return,

@@ -19,8 +19,8 @@ pub(super) const KEYS: u64 = 3;
 const STORAGE_ONE_IN: u64 = 2;
 /// One in this many disk fault scenarios mixes all kinds of faults instead of using one `Family`.
 const MIXED_ONE_IN: u64 = 3;
-/// One in this many scenarios lets faults overlap. This excludes disk fault scenarios and those
-/// that need a manual recovery.
+/// One in this many scenarios lets faults overlap, not counting disk fault scenarios and those that
+/// need a manual recovery.
 const OVERLAP_ONE_IN: u64 = 3;
 /// One in this many generated scenarios switches between ZooKeeper and raft mode.
 const SWITCHES_ONE_IN: u64 = 5;
@@ -36,8 +36,8 @@ const FETCHERS_ONE_IN: u64 = 8;
 /// One in this many generated clusters expires idle producers and transactional ids within seconds.
 const EXPIRATIONS_ONE_IN: u64 = 8;
 
-/// One in this many clusters scans its logs for corruption within seconds, apart from those that
-/// `storage` generates.
+/// One in this many generated clusters scans its logs for corruption within seconds. This does not
+/// apply to the disk fault scenarios from `storage`.
 const SCRUBBING_ONE_IN: u64 = 4;
 
 /// Optional client behavior in a generated scenario, in addition to producing and consuming.
@@ -55,7 +55,7 @@ enum Feature {
     Membership,
     /// Small size limits for replica fetches.
     SmallFetches,
-    /// Clients pause for seconds, longer than a follower may lag.
+    /// Clients pause for seconds, which is longer than the maximum follower lag time.
     Quiet,
 }
 
@@ -107,8 +107,8 @@ const FEATURES: [Feature; 12] = [
     Feature::Quiet,
 ];
 
-/// Generates a [`History`] deterministically from a seed. Without `family`, the seed may select
-/// one.
+/// Generates a [`History`] (a test scenario) deterministically from a seed. If `family` is `None`,
+/// the seed decides whether the scenario targets a fault family, and which.
 pub fn generate(seed: u64, family: Option<Family>) -> History {
     let mut first = Draw(Random::new(seed ^ 0x510e_527f_ade6_82d1));
     let is_storage = first.one_in(STORAGE_ONE_IN) || family.is_some();
@@ -118,8 +118,8 @@ pub fn generate(seed: u64, family: Option<Family>) -> History {
         true => storage::generate(&mut first, seed, family),
         false => three_brokers(seed),
     };
-    // Use a separate random generator, so that adding switches leaves the rest of the history
-    // unchanged.
+    // Use a separate random generator, so that adding mode switches leaves the rest of the
+    // generated scenario unchanged.
     let mut draw = Draw(Random::new(seed ^ 0xbb67_ae85_84ca_a73b));
     if draw.one_in(SWITCHES_ONE_IN) {
         switches::add(&mut draw, &mut history);
@@ -157,7 +157,7 @@ fn three_brokers(seed: u64) -> History {
     let mut history = draw.steps_and_faults(seed);
     let mut random_clients = history.clients.len();
     if draw.one_in(2) {
-        // Keep few or none of the random clients and faults alongside the scenario.
+        // Drop most or all of the random clients and faults before adding a targeted scenario.
         history.clients.truncate(draw.below(3) as usize);
         history.faults.truncate(draw.below(4).saturating_sub(2) as usize);
         if history.clients.is_empty() {

@@ -14,7 +14,7 @@ use super::{
 const TOPIC: &str = "o";
 /// The name of a topic that is created after the disks are backed up, so that the backup lacks it.
 const NEW_TOPIC: &str = "n";
-/// The brokers' downtime, long enough that `janus mode recover` gives up on all of them and uses
+/// A broker downtime long enough that `janus mode recover` stops waiting for the brokers and uses
 /// stale metadata.
 const STALE_RECOVERY_MS: u64 = 18_000;
 const CONTENTS: [Contents; 5] =
@@ -120,8 +120,8 @@ impl Incident<'_> {
         self.restart_brokers();
     }
 
-    /// Corrupts the metadata store: one controller misses the changes since the backup, another
-    /// loses them, and the third restarts last.
+    /// Adds faults that corrupt the raft metadata store: one controller misses the changes since
+    /// the backup, another loses them, and the third restarts last.
     fn corrupt_store(&mut self) {
         let controllers = self.three_controllers();
         let end_ms = self.at_ms + self.lasts_ms;
@@ -133,8 +133,8 @@ impl Incident<'_> {
         self.restart_brokers();
     }
 
-    /// One or two of three controllers lose their disks. A survivor may have missed the changes
-    /// since the backup.
+    /// Adds faults in which one or two of three controllers lose their disks. A surviving
+    /// controller may have missed the metadata changes since the backup.
     fn lose_controllers(&mut self) {
         let controllers = self.three_controllers();
         if self.draw.one_in(2) {
@@ -167,7 +167,8 @@ impl Incident<'_> {
         };
         self.fault(self.at_ms, self.lasts_ms, fault);
         // Sometimes disable unclean recovery, to test followers that stop replicating instead of
-        // truncating committed records. That hardly ever happens while it is enabled.
+        // truncating committed records. With unclean recovery enabled, followers hardly ever have
+        // to stop.
         if self.draw.one_in(3) {
             self.history.settings.push(Setting {
                 key: "janus.unclean.recovery.timeout.ms".into(),
@@ -221,8 +222,9 @@ impl Incident<'_> {
         self.fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
-    /// Usually restarts brokers. One time in four, starts a metadata recovery while the brokers
-    /// with the latest metadata are down. Those may return at any point of the recovery.
+    /// Usually adds broker restarts. One time in four, instead starts a metadata recovery while the
+    /// brokers with the latest metadata are down. Those brokers may return at any point of the
+    /// recovery.
     fn restart_brokers_or_recover_early(&mut self) {
         if !self.draw.one_in(4) {
             return self.restart_brokers();

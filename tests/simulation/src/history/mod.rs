@@ -38,7 +38,8 @@ pub struct History {
     pub comment: Vec<String>,
     /// If set, the scenario is expected to fail, and this text describes the missing fix.
     pub fails_until: Option<String>,
-    /// The seed of all remaining randomness: latencies, scheduling and ids.
+    /// The seed for all randomness that the scenario does not specify: latencies, scheduling and
+    /// ids.
     pub seed: u64,
     pub brokers: usize,
     pub controllers: usize,
@@ -47,7 +48,8 @@ pub struct History {
     /// Whether faults start on schedule even if together they exceed what the cluster must
     /// tolerate. If false, such faults are postponed.
     pub overlap: bool,
-    /// The highest feature level that a server supports until it is upgraded. None: the latest.
+    /// The highest feature level that each server supports until it is upgraded. `None` means the
+    /// latest level.
     pub level: Option<i16>,
     /// Additional broker settings.
     pub settings: Vec<Setting>,
@@ -212,7 +214,8 @@ pub struct Stream {
     /// How many keys the producer updates and deletes at random. With 0, its records have no key.
     pub keys: u32,
     pub pause_ms: u64,
-    /// If above 1, a new idempotent producer sends this many batches before it retries any.
+    /// If above 1, a new idempotent producer pipelines this many batches before it retries any of
+    /// them.
     pub in_flight: u32,
 }
 
@@ -234,8 +237,8 @@ pub enum FaultKind {
     Terminate(Machine),
     /// A power failure, which loses unsynced data.
     PowerCut(Machine),
-    /// Cuts the broker's power `changes` disk operations after it next starts `activity`, such as a
-    /// segment roll. Has no effect unless that activity starts soon.
+    /// Cuts a broker's power in the middle of `activity`, such as a segment roll, after `changes`
+    /// disk operations. Has no effect unless the broker starts that activity soon.
     PowerCutDuring {
         activity: Activity,
         changes: u32,
@@ -252,7 +255,8 @@ pub enum FaultKind {
         on: Machine,
         free_percent: u64,
     },
-    /// Waits until the cluster has recovered. Later faults keep their timing relative to this one.
+    /// A pseudo-fault that waits until the cluster has recovered. Later faults are postponed by the
+    /// length of the wait.
     Settle,
     /// Pauses the process with SIGSTOP, and resumes it when the fault ends.
     Freeze(Machine),
@@ -261,7 +265,7 @@ pub enum FaultKind {
         from: Machine,
         to: Machine,
     },
-    /// A two-way network partition between a machine and all others of one kind.
+    /// A two-way network partition between one machine and all brokers or all controllers.
     Isolate {
         of: Machine,
         from: Kind,
@@ -307,8 +311,8 @@ pub enum FaultKind {
     SwapAddresses(Machine, Machine),
     /// A graceful shutdown. The server restarts with support for the latest feature level.
     Upgrade(Machine),
-    /// A graceful shutdown. The server restarts capped at [`History::level`], unless a higher level
-    /// is finalized.
+    /// Rolls a server back: after a graceful shutdown, it supports feature levels only up to
+    /// [`History::level`]. The cap is not applied if a higher level is already finalized.
     Downgrade(Machine),
     Operator(OperatorFault),
 }
@@ -328,11 +332,12 @@ pub enum OperatorFault {
     WrongChroot,
     /// Kills a controller, whose raft log silently loses every entry written since the backup.
     CorruptLog(Machine),
-    /// Deletes the znodes of the last of [`History::topics`].
+    /// Deletes the ZooKeeper znodes of the last topic in [`History::topics`].
     DeleteZnodes,
     /// Restarts a broker without one of its two log directories, and with both when the fault ends.
     MissingDirectory { number: usize, on: Machine },
-    /// Every change to one of two log directories fails. The broker restarts when the fault ends.
+    /// Every write to one of a broker's two log directories fails. The broker restarts when the
+    /// fault ends.
     FailedDirectory { number: usize, on: Machine },
     /// Runs `janus mode recover` without waiting for the servers that are down.
     Recover,
@@ -364,8 +369,8 @@ pub enum Contents {
 pub enum Machine {
     Broker(usize),
     Controller(usize),
-    /// A server that the controllers depend on, such as a ZooKeeper server. A fault has no effect
-    /// if the server does not exist.
+    /// A server that the controllers depend on, such as a ZooKeeper server. Faults on it are
+    /// ignored if the cluster has no such server.
     Server(usize),
     Clients,
 }
@@ -427,8 +432,8 @@ impl History {
         })
     }
 
-    /// Whether a fault replaces a disk with one from another cluster, which must then be simulated
-    /// first.
+    /// Whether the scenario needs disks from a second cluster, to swap in for this cluster's. The
+    /// second cluster must then be simulated first.
     pub fn needs_foreign_cluster(&self) -> bool {
         self.operator_faults().any(|fault| {
             matches!(
@@ -445,7 +450,7 @@ impl History {
 }
 
 impl Partition {
-    /// The partition's directory on a broker.
+    /// The name of the partition's directory on a broker.
     pub fn directory(&self) -> String {
         format!("{}-{}", self.topic, self.index)
     }

@@ -65,9 +65,9 @@ fn created_again(draw: &mut Draw, history: &mut History) {
             add_fault(history, again_ms + draw.between(50, 300), 500, kill);
         }
     } else if hangs {
-        // Freeze two brokers, or freeze one and kill another, so that a group coordinator sees the
-        // topic's deletion and recreation together or fails over just then. Spare broker 1, which
-        // clients contact first.
+        // Freeze two brokers, or freeze one and kill another. A group coordinator then either
+        // receives the topic's deletion and recreation in one update, or fails over at that moment.
+        // Leave broker 1 running, because clients contact it first.
         let others = draw.some_of(&BROKERS[1..], 2);
         let (frozen, other) = (Machine::Broker(others[0]), Machine::Broker(others[1]));
         add_fault(history, again_ms - 500, 1_500, FaultKind::Freeze(frozen));
@@ -129,7 +129,7 @@ fn woken_from_rest(draw: &mut Draw, history: &mut History) {
     add_fault(history, awake_ms - 100, lag_ms - 500, FaultKind::Freeze(frozen));
 }
 
-/// A broker returns, and its replicas catch up before the controller can unfence it.
+/// Scenario: a broker restarts, and its replicas catch up before the controller can unfence it.
 fn back_before_the_controller(draw: &mut Draw, history: &mut History) {
     let partitions = draw.between(1, 3) as i32;
     add_topic(draw, history, partitions, &[]);
@@ -144,7 +144,7 @@ fn back_before_the_controller(draw: &mut Draw, history: &mut History) {
     }
 }
 
-/// A leader reaches clients and controllers, but no follower.
+/// Scenario: a leader can reach clients and controllers, but none of its followers.
 fn isolated_leader(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 3, &[]);
     let at_ms = draw.between(500, 2_000);
@@ -178,7 +178,7 @@ fn replaced_unheard(draw: &mut Draw, history: &mut History) {
     add_client(history, Producer::Hasty, vec![write(10, 20), wait(at_ms + 1_000), write(22, 500)]);
 }
 
-/// The active controller reaches the other controllers, but no broker.
+/// Scenario: the active controller can reach the other controllers, but none of the brokers.
 fn isolated_controller(draw: &mut Draw, history: &mut History) {
     history.controllers = 3;
     add_topic(draw, history, 1, &[]);
@@ -199,9 +199,9 @@ fn deaf_broker(draw: &mut Draw, history: &mut History) {
     add_client(history, Producer::Once, vec![step(produce(0, 1, 100, None), 5, 2_000)]);
 }
 
-/// The clocks of all machines jump while groups have members. There are several members, because a
-/// coordinator that relied on the wall clock would evict one when it handles a request from
-/// another.
+/// Scenario: the wall clocks of all machines jump while groups have members. It uses several
+/// members, because a coordinator that relied on the wall clock would evict one member while
+/// handling another's request.
 fn members_and_clocks(draw: &mut Draw, history: &mut History) {
     for _ in 0..draw.between(2, 4) {
         let stay_ms = draw.between(4_000, 7_000);
@@ -217,15 +217,15 @@ fn members_and_clocks(draw: &mut Draw, history: &mut History) {
     }
 }
 
-/// A leader dies while one of its followers hangs, and clients request the end offset. The next
-/// leader does not know the high watermark yet.
+/// Scenario: a leader dies while one of its followers hangs, and clients request the end offset
+/// before the new leader has an up-to-date high watermark.
 fn end_of_a_new_leader(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 1, &[]);
     let brokers = replicas(history);
     let at_ms = draw.between(100, 600);
     add_fault(history, at_ms, 1_500, FaultKind::Freeze(brokers[2]));
-    // Kill the leader right after the freeze: one more fetch would tell the next leader the high
-    // watermark.
+    // Kill the leader right after freezing the follower. With one more fetch, the next leader would
+    // receive the latest high watermark.
     add_fault(history, at_ms + draw.between(1, 5), 800, FaultKind::Kill(brokers[0]));
     let write = step(produce(0, 1, 10, None), 80, draw.between(3, 8));
     add_client(history, Producer::Once, vec![write]);
@@ -270,8 +270,8 @@ fn damaged_only_replica(draw: &mut Draw, history: &mut History) {
     add_fault(history, draw.between(2_000, 3_000), 300, FaultKind::Damage { of: partition(0), on });
 }
 
-/// The only replica of a partition is unreadable when its broker starts, and readable at the next
-/// start. The broker must not begin with an empty log in between.
+/// Scenario: the only replica of a partition is unreadable when its broker starts, and readable at
+/// the next start. The broker must not create an empty log for the partition in between.
 fn unreadable_only_replica(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 1, &[("min.insync.replicas", "1".to_owned())]);
     let broker = *draw.one_of(&BROKERS);
@@ -286,8 +286,8 @@ fn unreadable_only_replica(draw: &mut Draw, history: &mut History) {
     add_fault(history, at_ms + 1_500, 200, FaultKind::Kill(on));
 }
 
-/// A replica of a compacted partition loses records to a corrupt block, and fetches them again
-/// uncompacted.
+/// Scenario: a replica of a compacted partition loses records to a corrupt block, and must fetch
+/// them again, possibly uncompacted.
 fn compacted_after_damage(draw: &mut Draw, history: &mut History) {
     let settings = compaction(draw);
     add_topic(draw, history, 1, &settings);
@@ -304,8 +304,8 @@ fn compacted_after_damage(draw: &mut Draw, history: &mut History) {
     add_fault(history, draw.between(500, 2_500), 100, FaultKind::Damage { of: partition(0), on });
 }
 
-/// A broker returns to many idle partitions. In each, it lags by more than fits into one fetch
-/// response.
+/// Scenario: a broker with many idle partitions comes back after an outage. In each partition, it
+/// lags by more than fits into one fetch response.
 fn backlog_of_many_partitions(draw: &mut Draw, history: &mut History) {
     let response_bytes = draw.between(10_000, 40_000);
     history.set("replica.fetch.response.max.bytes", response_bytes);

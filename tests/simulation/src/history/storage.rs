@@ -1,7 +1,9 @@
-//! Generates clusters of any size and replication, with disk faults that overlap freely.
+//! Generates scenarios with any cluster size and replication factor, and with disk faults that
+//! overlap freely.
 //!
-//! No combination is excluded. Each seed selects its own settings and a few kinds of faults, within
-//! the focus of its family, and the checker determines which guarantees remain (`faults/losses`).
+//! No combination of faults is excluded. Each seed selects its own settings and a few kinds of
+//! faults, biased by its fault `Family`. The checker determines which guarantees remain
+//! (`faults/losses`).
 
 use super::generate::{Draw, setting};
 use super::situations::{add_client, add_fault, once, step, wait};
@@ -33,10 +35,10 @@ enum Kind {
     LostDirectory,
     LostDisk,
     RestoredDisk,
-    /// One replica is down, and the others fail just as it returns.
+    /// One replica of a partition is down, and all other replicas fail just as it comes back.
     Alternation,
-    /// One replica is down, and the others fail just as it returns. The partition is then
-    /// reassigned away from the failed replicas and back.
+    /// One replica of a partition is down, and all other replicas fail just as it comes back. The
+    /// partition is then reassigned away from the failed replicas, and later back to them.
     Stray,
     /// A broker is down for long enough that the controller reassigns its replicas.
     Absence,
@@ -80,7 +82,8 @@ const OUTAGES: [Kind; 7] = [
 /// The generator parameters that a fault `Family` fixes or biases. All others are random.
 #[derive(Clone, Copy)]
 struct Focus {
-    /// The fault kinds in every scenario of the family. A scenario may have one more kind.
+    /// The fault kinds that every scenario of this fault family contains. A scenario may add one
+    /// more kind at random.
     kinds: &'static [Kind],
     brokers: &'static [usize],
     replication_factors: &'static [usize],
@@ -134,7 +137,8 @@ struct Generator<'a> {
     family: Option<Family>,
     focus: Focus,
     history: History,
-    /// The broker that gets more than its share of faults. It has a replica of the first topic.
+    /// The id of the broker that faults target more often than other brokers. It has a replica of
+    /// the first topic.
     victim: i32,
 }
 
@@ -297,7 +301,8 @@ impl Generator<'_> {
         }
     }
 
-    /// Adds faults that begin close together, after the cluster has recovered from the last round.
+    /// Adds a round of faults that begin close together, once the cluster has recovered from the
+    /// previous round.
     fn add_round(&mut self, start_ms: u64, kinds: &[Kind], is_dense: bool) {
         if start_ms > 0 {
             add_fault(&mut self.history, start_ms, 0, FaultKind::Settle);
@@ -345,8 +350,8 @@ impl Generator<'_> {
             }
             Kind::Terminate => FaultKind::Terminate(on),
             Kind::PowerCut => FaultKind::PowerCut(on),
-            // Cut the power within a few disk operations of the roll, before the rolled segment is
-            // synced.
+            // Cut the power within a few disk operations of a segment roll, before the rolled
+            // segment is synced.
             Kind::PowerCutDuring if self.family == Some(Family::Roll) => {
                 FaultKind::PowerCutDuring {
                     activity: Activity::Roll,
@@ -411,8 +416,8 @@ impl Generator<'_> {
             Kind::DiskSize => FaultKind::DiskSize { number, on, free_percent: draw.below(60) },
             Kind::LostDirectory => {
                 lasts_ms += draw.below(5_000);
-                // Sometimes limit the remaining directory's space too: real disks are often over
-                // half full.
+                // Sometimes also limit the free space of the broker's other log directory, because
+                // real disks are often over half full.
                 if draw.one_in(2) {
                     let free_percent = draw.between(5, 150);
                     let size = FaultKind::DiskSize { number: 3 - number, on, free_percent };
@@ -431,7 +436,8 @@ impl Generator<'_> {
         add_fault(history, at_ms, lasts_ms, what);
     }
 
-    /// Lets the replica `survivor` fall behind, kills the others, and requests an unclean election.
+    /// Lets the replica on broker `survivor` fall behind, kills the other replicas' brokers, and
+    /// requests an unclean election.
     fn add_alternation(
         &mut self,
         of: Partition,

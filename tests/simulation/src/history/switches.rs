@@ -35,8 +35,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     }
 }
 
-/// Adds a client that alters a topic during each switch, because the old store's last commits are
-/// those that the new store could miss.
+/// Adds a client that alters a topic during each mode switch. The last commits to the old metadata
+/// store are the ones that the new store could miss.
 fn add_decisions(draw: &mut Draw, history: &mut History, begins_ms: &[u64]) {
     let (topic, replicas) = (TOPIC.to_owned(), (1..=history.brokers.min(3) as i32).collect());
     let new = Topic { name: topic.clone(), partitions: 1, replicas, settings: Vec::new() };
@@ -63,7 +63,7 @@ fn step(operation: Operation, pause_ms: u64) -> Step {
     Step { operation, times: 1, pause_ms }
 }
 
-/// A fault on a server involved in the switch, usually a controller.
+/// Picks a random fault for a server that takes part in a mode switch, usually a controller.
 fn fault_kind(draw: &mut Draw, controllers: usize) -> FaultKind {
     let controller = Machine::Controller(draw.between(1, controllers as u64) as usize);
     let ensemble = Machine::Server(draw.between(1, 2) as usize);

@@ -1,5 +1,5 @@
-//! Generates clusters at an older feature level, with rolling upgrades, rollbacks and attempts to
-//! finalize.
+//! Generates scenarios that start at an older feature level, with rolling upgrades, rollbacks and
+//! attempts to finalize a newer level.
 
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, step, wait};
@@ -25,7 +25,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
         add_fault(history, at_ms, draw.between(20, 300), FaultKind::Downgrade(server));
         add_fault(history, at_ms + draw.between(500, 1_200), 50, FaultKind::Upgrade(server));
     }
-    // Finalize repeatedly, starting early enough to race with the last server restart.
+    // Request the new feature level repeatedly, starting early enough to race with the last server
+    // restart.
     let steps = vec![wait(at_ms + draw.below(400)), step(Operation::Finalize, 6, 250)];
     add_client(history, Producer::Once, steps);
 }

@@ -1,5 +1,5 @@
-//! Generates transactions, consumer groups and follower reads, with the faults that are hardest for
-//! them.
+//! Generates workloads of transactions, consumer groups and follower reads, with the faults most
+//! likely to break each.
 
 use kafka::ApiKey;
 
@@ -179,8 +179,9 @@ fn markers_compacted_during_outage(draw: &mut Draw, history: &mut History) {
     add_fault(history, draw.between(200, 600), draw.between(2_000, 3_000), kill);
 }
 
-/// Runs one transactional producer per broker, and kills two coordinators in a row. The second may
-/// have loaded a Prepare record that was not fully replicated.
+/// Runs one transactional producer per broker, and kills two transaction coordinators in a row. The
+/// second coordinator may have loaded a PrepareCommit or PrepareAbort record that was not fully
+/// replicated.
 fn coordinators_die_in_turn(draw: &mut Draw, history: &mut History) {
     history.set("transaction.state.log.num.partitions", 3);
     let outputs = add_topic(draw, history, "x", 3, Vec::new());
@@ -212,8 +213,8 @@ fn add_steady_producer(
     add_application(history, vec![once(Operation::Transact(producer))]);
 }
 
-/// Kills a leader that has unreplicated records. In half of the cases only the next leader has
-/// fetched them, and is killed too.
+/// Kills a leader whose last records are not fully replicated. In half of the cases the next leader
+/// is the only follower that has fetched those records, and it is also killed.
 fn lose_log_end(draw: &mut Draw, history: &mut History, at_ms: u64) {
     let (first, twice) = (draw.below(3) as usize, draw.one_in(2));
     kill_stalled_leaders(draw, history, at_ms, first, twice);
@@ -270,8 +271,8 @@ fn group(draw: &mut Draw, history: &mut History) {
     let mut changes = vec![wait(draw.below(3_000))];
     match draw.below(4) {
         0..2 => changes.push(once(Operation::AddPartitions { topic, count: partitions + 1 })),
-        // Recreate the topic only without classic members, which identify their partitions by topic
-        // name.
+        // Recreate the topic only if the group has no classic-protocol members, because those
+        // identify partitions by topic name.
         2 if !is_mixed => changes.extend(
             [Operation::Delete { topic: topic.clone() }, Operation::Create { topic }].map(once),
         ),
@@ -299,8 +300,8 @@ fn group(draw: &mut Draw, history: &mut History) {
     }
 }
 
-/// Adds consumers that fetch from followers. Records are rare, so that a later one does not mask a
-/// delayed fetch that was not woken.
+/// Adds consumers that fetch from followers. Records are produced rarely, so that a later record
+/// cannot hide a failure to wake a waiting fetch.
 fn follower_reads(draw: &mut Draw, history: &mut History) {
     enable_follower_reads(history);
     let from = add_topic(draw, history, "f", 1, Vec::new()).remove(0);

@@ -1,7 +1,8 @@
-//! Checks that the transaction indexes of a replica list only abort markers that its log has.
+//! Checks that every entry in a replica's transaction indexes (`.txnindex`) has a matching abort
+//! marker in its log.
 //!
-//! A stale entry hides committed records only from fetches that start at certain offsets, which
-//! consumers rarely hit.
+//! Consumers would rarely notice a stale entry, because it hides committed records only from
+//! fetches that start at certain offsets.
 
 use std::collections::BTreeSet;
 use std::path::Path;

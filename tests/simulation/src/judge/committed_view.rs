@@ -29,8 +29,8 @@ struct View {
     completed: Vec<(Range<i64>, i64)>,
 }
 
-/// Records each replica's `read_committed` contents as a read to verify, and checks the last stable
-/// offsets that fetches have reported.
+/// Reads each replica's files as a `read_committed` consumer would, and adds the result to the
+/// reads that the checker verifies. Also checks the last stable offsets that fetches have reported.
 pub(super) fn add_replica_views(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
     let image = cluster.metadata.image();
     for log in evidence.transactions.logs() {
@@ -177,9 +177,9 @@ impl View {
         }
     }
 
-    /// Checks that the last stable offset passes a transaction only once its marker is below the
-    /// high watermark. Skips markers from before the broker's last start, because producer
-    /// snapshots do not record which markers are unreplicated.
+    /// Checks that the last stable offset advances past a transaction only once the transaction's
+    /// marker is below the high watermark. Skips markers from before the broker's last start,
+    /// because producer snapshots do not record which markers are unreplicated.
     fn check_stable_offset(&self, read: &Read, cluster: &Cluster) -> Option<String> {
         let Range { start: stable, end: high_watermark } = read.unstable.clone()?;
         let mut starts = cluster.broker_starts.iter();

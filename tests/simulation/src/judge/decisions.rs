@@ -1,7 +1,8 @@
-//! Checks that every transaction marker has a Prepare record in `__transaction_state`.
+//! Checks that every transaction marker has a PrepareCommit or PrepareAbort record in
+//! `__transaction_state`.
 //!
-//! Clients would not notice a lost record: the producer retries, and the next coordinator makes the
-//! same decision.
+//! Clients would not notice the loss of such a record: the producer retries, and the next
+//! coordinator makes the same decision.
 
 use std::collections::BTreeMap;
 

@@ -11,7 +11,8 @@ use crate::history::{History, Operation};
 use crate::kernel::{NodeId, SECOND, Time};
 use crate::system_calls::kernel;
 
-/// How long after another fault a broker may still be without a controller.
+/// How long a broker may take to reconnect to a controller after a fault other than a log directory
+/// fault.
 const RECONNECT_MAX: Time = 4 * SECOND;
 /// How long a broker may take to free space in a full log directory by deleting a partially
 /// re-replicated log.
@@ -25,7 +26,8 @@ pub fn check_directories(
     last_fault: Time,
     evidence: &mut Evidence,
 ) {
-    // Skip older feature levels, at which the controller does not know the states of replicas.
+    // Skip scenarios without overlapping faults or a second log directory. Also skip older feature
+    // levels, at which the controller does not track offline replicas.
     if !history.overlap || !history.has_two_directories() || history.level.is_some() {
         return;
     }
@@ -48,7 +50,8 @@ pub fn check_directories(
     }
 }
 
-/// Describes the violation if a broker leads a partition whose log directory it registered without.
+/// Returns an error message if `broker` leads a partition that is stored in the log directory
+/// `missing`, although it registered without that directory.
 fn offline_leader(
     image: &ClusterImage,
     broker: i32,

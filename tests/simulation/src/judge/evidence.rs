@@ -1,5 +1,5 @@
-//! The requests and results that clients have recorded. The checkers use these, the files and the
-//! metadata.
+//! The requests and results that the simulated clients have recorded. The checkers verify them
+//! together with the replicas' files and the metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ pub const WAIT_TIMEOUT: Time = 10 * SECOND;
 pub const LAST_READER: u32 = 0;
 /// The number of the client that acts as the operator and follows the recovery runbook.
 pub const OPERATOR: u32 = 499;
-/// How long a broker may still serve a deleted topic after it was recreated.
+/// How long a broker may keep serving a deleted topic after a new topic has taken its name.
 const OLD_TOPIC_MAX: Time = 5 * SECOND;
 
 /// Simulated time since the start of the simulation.
@@ -48,8 +48,8 @@ pub struct Evidence {
     /// Names of topics that may be deleted at any time, because a DeleteTopics request got no
     /// response.
     pub deletions_under_way: BTreeSet<String>,
-    /// The offsets of DeleteRecords requests with an unknown outcome. They may also apply to a
-    /// recreated topic.
+    /// By partition, the offset of a DeleteRecords request with an unknown outcome. The request may
+    /// even take effect on a recreated topic of the same name.
     pub trims_under_way: BTreeMap<Partition, i64>,
     /// Brokers that have a corrupt block.
     pub damaged: BTreeSet<i32>,
@@ -62,12 +62,12 @@ pub struct Evidence {
     /// Whether a fault has wiped or replaced a metadata store. ZooKeeper may then hold another
     /// cluster's znodes.
     pub store_tampered: bool,
-    /// Whether a broker runs on a backup or another cluster's disk, with unclean recovery off and
-    /// the manual repair unfinished. If it was the last ISR member, it leads with an outdated log
-    /// and its followers stop replicating.
+    /// Whether a broker runs on a disk from a backup or another cluster, while unclean recovery is
+    /// off and the manual repair is unfinished. If that broker was the last ISR member, it leads
+    /// with an outdated log, and its followers stop replicating.
     pub unverified_disk: bool,
-    /// A broker got back an older copy of its logs, with records that DeleteRecords has removed
-    /// since.
+    /// Whether a broker's logs were restored from an older copy, which may contain records that
+    /// DeleteRecords has since removed.
     pub outdated_disk: bool,
     /// A log directory that is left out of its broker's `log.dirs`.
     pub missing_directory: Option<PathBuf>,
@@ -81,12 +81,12 @@ pub struct Evidence {
     pub users: BTreeMap<String, AccessChange>,
     /// Which member owns which partitions, by group id.
     pub groups: BTreeMap<String, Ownership>,
-    /// The topic id of each offset commit, once known. Indexed by the number in the commit's
-    /// metadata.
+    /// The topic id of each offset commit, once known. The index is the commit's serial number,
+    /// which clients store in the offset's metadata string.
     commits: Vec<Option<Uuid>>,
     records: u64,
-    /// The number of single-use client ids issued. An operation gets one to exempt it from the
-    /// per-client ordering check.
+    /// How many single-use client ids have been issued. An operation is recorded under such an id
+    /// to exempt it from the per-client ordering check.
     strangers: u32,
 }
 
@@ -106,17 +106,18 @@ pub struct Log {
     key: Key,
     /// The unique identifying numbers of all records that clients have sent.
     sent: Vec<u64>,
-    /// The (offset, record number) of records that were committed before a permitted data loss and
-    /// survived it. Brokers need not serve them, but must keep them on some disk.
+    /// The offset and unique number of each committed record that survived a data loss beyond the
+    /// durability guarantee. Brokers need not serve these records, but must keep them on some disk.
     pub(super) formerly_committed: BTreeSet<(i64, u64)>,
     /// Maps each offset that was acknowledged with acks=all to its record's unique number.
     pub acknowledged: BTreeMap<i64, u64>,
     /// Records that were acknowledged with acks=all or returned to a consumer, by offset.
     pub committed: BTreeMap<i64, u64>,
-    /// The writes to each key whose offset is known: the record number, and whether it is a
-    /// tombstone.
+    /// The writes with a known offset, by record key and then by offset. Each value is the record's
+    /// unique number, and whether it is a tombstone.
     pub keys: BTreeMap<u32, BTreeMap<i64, (u64, bool)>>,
-    /// Keys with a tombstone that was not acknowledged: it may be at any offset, or nowhere.
+    /// The record keys that have an unacknowledged tombstone. Such a tombstone may be at any
+    /// offset, or not in the log at all.
     pub perhaps_erased: BTreeSet<u32>,
     /// The records that the final read returned, by offset.
     pub found: BTreeMap<i64, Record>,
@@ -210,8 +211,8 @@ impl Evidence {
         let is_exposed = self.exposure.is_exposed((to.0, to.1.index));
         let outcome = if is_exposed && outcome == Outcome::Ok { Outcome::Info } else { outcome };
         let first_offset = first_offset.filter(|_| !is_exposed);
-        // An unacknowledged batch may arrive after the next one, so the checker must not expect it
-        // in order.
+        // Record an unacknowledged batch under a single-use client id, which exempts it from the
+        // ordering check: it may arrive after the producer's next batch.
         let process = if outcome == Outcome::Ok { client * 2 } else { self.stranger() };
         let log = self.log(to.0, to.1);
         if first_offset.is_some() {
@@ -308,7 +309,8 @@ impl Evidence {
         }
     }
 
-    /// Registers an offset commit before it is sent. Returns the number to store in its metadata.
+    /// Registers an offset commit before it is sent. Returns a serial number that the client stores
+    /// in the offset's metadata string.
     pub fn commits(&mut self) -> usize {
         self.commits.push(None);
         self.commits.len() - 1
@@ -319,8 +321,8 @@ impl Evidence {
         self.commits[number] = Some(topic);
     }
 
-    /// Checks that a fetched offset, written by commit `number`, belongs to `topic` and not to a
-    /// deleted predecessor.
+    /// Checks that a fetched committed offset belongs to `topic`, and not to a deleted topic of the
+    /// same name. `number` is the serial number of the commit that wrote it.
     pub fn saw_committed(&mut self, number: usize, topic: Uuid, group: &str, of: &Partition) {
         let Some(Some(committed_for)) = self.commits.get(number) else { return };
         if *committed_for != topic {

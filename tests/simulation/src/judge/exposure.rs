@@ -1,5 +1,5 @@
 //! Tracks *exposed* partitions: those whose durability guarantee is suspended, because they have
-//! lost more than the failure model allows or had an unclean election (`faults/losses`).
+//! lost more data than the cluster must tolerate or had an unclean election (`faults/losses`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,8 +35,9 @@ impl Exposure {
         self.changes.contains_key(&log)
     }
 
-    /// Whether a log that ends in `last_epoch`, such as a backup, is from before the partition's
-    /// last permitted data loss, and so may still contain the lost records.
+    /// Whether a log that ends in leader epoch `last_epoch` predates the partition's last data loss
+    /// beyond the durability guarantee. Such a log, for example from a backup, may still contain
+    /// the lost records.
     pub fn predates_loss(&self, log: LogId, last_epoch: Option<i32>) -> bool {
         last_epoch < self.restored_in.get(&log).copied()
     }
@@ -55,8 +56,9 @@ impl Exposure {
         self.current.values().any(|topic| topic.starts_with("__"))
     }
 
-    /// Whether to ignore a violation because a partition that transactions use had permitted data
-    /// loss. A transaction is atomic only while all its partitions keep their records.
+    /// Whether to ignore a violation because a partition that transactions use has lost data beyond
+    /// the durability guarantee. A transaction is atomic only while all its partitions keep their
+    /// records.
     pub(super) fn excuses(&self, kind: &str, subject: &str) -> bool {
         let topic = subject.split('/').next().unwrap_or_default();
         let is_of_consumer = matches!(kind, "unstable" | "follower" | "wake-up" | "lost")
@@ -68,8 +70,8 @@ impl Exposure {
 }
 
 impl Evidence {
-    /// Stops requiring a partition's committed records to be readable, after permitted data loss.
-    /// Returns false if that check is suspended already.
+    /// Suspends the check that a partition's committed records are readable, after a data loss
+    /// beyond the durability guarantee. Returns false if the check is already suspended.
     pub fn expose(&mut self, history: &History, log: LogId, topic: &str) -> bool {
         let exposure = &mut self.exposure;
         if exposure.current.insert(log, topic.to_owned()).is_some() {

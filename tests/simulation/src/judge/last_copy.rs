@@ -1,8 +1,8 @@
 //! Checks that Janus never destroys the last copy of a committed record.
 //!
-//! A record may be missing only if a fault beyond the failure model destroyed its last intact copy.
-//! Any other record that is on no disk was destroyed by a broker. The checker reads the files
-//! itself and does not depend on what brokers report.
+//! A record may be missing only if injected faults destroyed its last intact copy. If any other
+//! committed record is on no disk, a broker has destroyed it. The checker reads the files itself
+//! and does not depend on what brokers report.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,8 +20,8 @@ use crate::history::History;
 /// A committed record's offset, and the unique number that its producer gave it.
 type Committed = (i64, u64);
 
-/// Reports a committed record that is on no disk. This replaces any earlier violation, which is
-/// usually a symptom of the loss.
+/// Reports a violation if a committed record is on no disk. The report replaces any earlier
+/// violation, which is usually a symptom of the loss.
 pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
     let destroyed = evidence.logs.iter().find_map(|((topic, _), log)| {
         let name = &log.partition.topic;
@@ -116,7 +116,8 @@ pub(super) fn decode_all(bytes: &Bytes) -> impl Iterator<Item = Committed> {
         header.check_crc(&batch).ok().map(|()| batch)
     };
     let mut position = 0;
-    // After a corrupt header, the next batch may start at any byte.
+    // Scan for intact batches, advancing byte by byte after a corrupt header, because the next
+    // batch may start anywhere.
     let intact = std::iter::from_fn(move || {
         let (start, batch) = (position..bytes.len()).find_map(|at| Some((at, batch_at(at)?)))?;
         position = start + batch.len();

@@ -1,8 +1,8 @@
-//! Checks the invariants of a history against the clients' results, the metadata and the replicas'
-//! files.
+//! Checks the invariants of a simulation run against the clients' results, the metadata and the
+//! replicas' files.
 //!
-//! Clients and `play` report some violations to `evidence` during the run. This module checks the
-//! rest at the end.
+//! The clients and the `play` module report some violations during the run. This module checks the
+//! remaining invariants at the end.
 
 mod abort_index;
 mod committed_view;
@@ -169,8 +169,8 @@ fn check_keys(
     }
 }
 
-/// Checks that a request deletes at most one topic, however often brokers forward it to a
-/// controller.
+/// Checks that each DeleteTopics request deleted at most one topic of a given name, even if a
+/// broker forwarded it to a controller several times.
 pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut Evidence) {
     for (name, count) in deletions {
         let wanted = evidence.deletions_wanted.get(&**name).copied().unwrap_or(0);

@@ -28,10 +28,11 @@ impl Evidence {
         self.groups.entry(group.to_owned()).or_default()
     }
 
-    /// Records that `client` now owns exactly `partitions`, at most until `until`.
+    /// Records that group member `client` owns exactly `partitions`, until time `until` at the
+    /// latest.
     pub fn owns(&mut self, group: &str, client: u32, partitions: BTreeSet<LogId>, until: Time) {
-        // Forget all owners after data loss: the coordinator may have loaded a stale or new offsets
-        // topic.
+        // Clear the recorded partition owners after data loss, because the group coordinator may
+        // have loaded a stale or recreated `__consumer_offsets`.
         if self.is_repairing_loss() {
             return self.group(group).members.clear();
         }

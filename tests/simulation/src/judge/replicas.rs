@@ -59,7 +59,8 @@ pub fn check_replicas(
             // independently.
             true => {
                 let starts = replicas.iter().filter_map(|(_, it)| it.range(start..).next());
-                // Use segment base offsets too: a truncation can leave a replica without any batch.
+                // Take the first segment's base offset into account, because a truncation can leave
+                // a replica without any batch.
                 let bases = directories.iter().filter_map(|(_, it)| first_base_offset(it));
                 starts.map(|(first, _)| *first).chain(bases).fold(*start, i64::max)
             }
@@ -124,8 +125,8 @@ pub fn check_compacted(
             // Skip a replica with corruption that its broker has not detected yet.
             let Some(found) = read_records(&directory) else { continue };
             let reader = format!("the log of broker {} ends", id_of(node));
-            // After data loss, check only later writes: a lost record may have superseded an older
-            // value on this replica.
+            // After data loss, check only the writes acknowledged since the loss: on this replica,
+            // compaction may have removed an older value in favor of a record that was then lost.
             let checked_from = match evidence.exposure.was_exposed((*topic, *index)) {
                 true => log.acknowledged.keys().next().copied().unwrap_or(i64::MAX),
                 false => 0,
@@ -134,8 +135,8 @@ pub fn check_compacted(
             values.push((id_of(node), values_of(&found)));
         }
         // Do not compare replicas after data loss: a follower may have compacted away a value whose
-        // replacement was then lost. Nor after DeleteRecords: each replica deletes its old segments
-        // independently.
+        // replacement was then lost. Also skip the comparison after DeleteRecords, because each
+        // replica deletes its old segments independently.
         let is_comparable = !evidence.exposure.was_exposed((*topic, *index)) && trimmed_to == 0;
         let different = values.windows(2).find(|pair| pair[0].1 != pair[1].1);
         if let Some([(one, ours), (other, theirs)]) = different.filter(|_| is_comparable) {
@@ -151,7 +152,8 @@ pub fn check_compacted(
     evidence.logs = logs;
 }
 
-/// The number of each key's latest record, as seen by a consumer that has read the whole log.
+/// Maps each key to the unique number of its latest record, as seen by a consumer that has read the
+/// whole log.
 fn values_of(records: &BTreeMap<i64, Record>) -> BTreeMap<u32, u64> {
     let latest: BTreeMap<u32, &Record> =
         records.values().filter_map(|it| Some((it.key?, it))).collect();

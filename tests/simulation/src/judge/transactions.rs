@@ -1,4 +1,5 @@
-//! What transactional producers did and polling consumers received, and the checks on it.
+//! Records the writes of transactional producers and the reads of polling consumers, and checks
+//! their atomicity and isolation.
 //!
 //! `lab_history` implements the checks that do not depend on retention or compaction.
 
@@ -35,16 +36,18 @@ pub struct Transactions {
     pub instances: Vec<(String, Range<Time>)>,
     pub all: Vec<Transaction>,
     pub reads: Vec<Read>,
-    /// The results of ListOffsets with `read_committed`.
+    /// The results of ListOffsets with `read_committed`: the partition, its last stable offset, and
+    /// the time span of the request.
     pub stable_offsets: Vec<(LogId, i64, Range<Time>)>,
     /// The transactional id that each producer id belongs to.
     pub producer_ids: BTreeMap<i64, String>,
     /// The original topic id of each internal topic that transactions used, to detect its
     /// recreation.
     pub state_topics: BTreeMap<&'static str, Uuid>,
-    /// Whether the coordinators' transaction state was lost. Metadata loss causes this if an
-    /// internal topic is recreated or `__consumer_offsets` misses markers. So does replacing the
-    /// log of an outdated `__transaction_state` leader.
+    /// Whether the transaction coordinators' state was lost. The possible causes are:
+    /// - After metadata loss, an internal topic was recreated or `__consumer_offsets` missed
+    ///   markers.
+    /// - The log of an outdated `__transaction_state` leader was replaced.
     pub state_lost: bool,
     /// Topics whose name was reused while they were missing from the metadata.
     pub displaced_topics: BTreeSet<Uuid>,
@@ -55,10 +58,11 @@ pub struct Transaction {
     /// The producer that ran the transaction, as an index into [`Transactions::instances`].
     pub instance: usize,
     pub writes: Vec<Write>,
-    /// The partition, offset and number of the input record that the transaction consumed.
+    /// The partition, offset and unique number of the input record that the transaction consumed.
     pub input: Option<(LogId, i64, u64)>,
     pub commit_requested: Option<Time>,
-    /// The commit was acknowledged, or a client has seen one of its effects.
+    /// Whether the transaction is known to be committed: the commit was acknowledged, or a client
+    /// has seen one of its effects.
     pub committed: bool,
     /// Whether a delayed EndTxn of the same producer epoch may end this transaction early. KIP-890
     /// prevents that.
@@ -74,7 +78,8 @@ pub struct Write {
     pub offset: Option<i64>,
 }
 
-/// The visible records of a range of offsets, in a fetch response or on a disk.
+/// The records that a consumer would see in a range of offsets, taken from a fetch response or from
+/// a replica's files.
 pub struct Read {
     pub log: LogId,
     pub broker: i32,
@@ -132,7 +137,8 @@ impl Transactions {
         committed.filter_map(|it| it.input).map(|(_, offset, _)| offset + 1).max()
     }
 
-    /// A record in `visible` whose key was deleted by a committed tombstone that `visible` lacks.
+    /// Finds a deleted record that has reappeared: it is in `visible`, but the committed tombstone
+    /// for its key is not. Returns the record's unique number.
     pub(super) fn resurrected(&self, log: LogId, visible: &BTreeMap<i64, u64>) -> Option<u64> {
         let is_visible = |write: &Write| write.offset.is_some_and(|it| visible.contains_key(&it));
         let mut deletions = self

@@ -1,4 +1,4 @@
-//! Delays single connections, which it selects by the Kafka request that they carry.
+//! Delays individual TCP connections, selected by the type of Kafka request that they carry.
 
 use super::{NodeId, Time};
 

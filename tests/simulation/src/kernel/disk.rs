@@ -1,9 +1,9 @@
 //! Simulated disks: I/O faults, and the loss of unsynced data in a power failure.
 //!
 //! Files are real, and stored in memory (/dev/shm). The bytes that a write replaces are kept until
-//! the next sync. A power failure undoes the writes from a random one onward: earlier writes
-//! survive, and that one may be torn. A file may also have its new length already, with zeros
-//! instead of the new bytes. `names` does the same for directory entries.
+//! the next sync. A power failure picks a random unsynced write, which may be torn, and undoes all
+//! later writes. A file may also keep its new length, with zeros instead of the new bytes. The
+//! `names` module simulates the loss of unsynced directory entries.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};

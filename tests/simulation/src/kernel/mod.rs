@@ -1,8 +1,8 @@
 //! The simulated kernel: clock, randomness, TCP and disks for the processes of a simulated cluster.
 //!
-//! `system_calls` replaces the C library's functions with these. Nothing here blocks, and
-//! everything depends only on the seed and on the calls that processes make. A history is therefore
-//! deterministic, down to each packet.
+//! The `system_calls` module redirects the C library's functions to this kernel. Nothing here
+//! blocks, and everything depends only on the seed and on the calls that processes make. A
+//! simulation run is therefore deterministic, down to each packet.
 //!
 //! Inside `system_calls::kernel`, system calls go to the real kernel, so this code can use files
 //! normally.
@@ -49,7 +49,7 @@ const CLOCK_READS_PER_TURN: u64 = 100_000;
 pub struct Kernel {
     pub now: Time,
     pub random: Random,
-    /// The node whose process runs, or ran last.
+    /// The node whose process is running, or ran most recently.
     pub current: NodeId,
     pub running: Running,
     pub nodes: Vec<Node>,
@@ -60,9 +60,9 @@ pub struct Kernel {
     /// The number of packets delivered.
     pub delivered: u64,
     sockets: Sockets,
-    /// The node whose runtime each eventfd wakes.
+    /// Maps each eventfd descriptor to the node whose async runtime it wakes.
     alarms: BTreeMap<c_int, NodeId>,
-    /// The clock reads since the running process was scheduled.
+    /// How many times the running process has read the clock since it was scheduled.
     clock_reads: u64,
     counter: u64,
 }
@@ -83,7 +83,7 @@ pub enum Running {
 pub struct Node {
     pub alive: bool,
     pub frozen: bool,
-    /// The machine has no power, so it sends nothing, not even a TCP reset.
+    /// Whether the machine is powered off. It then sends nothing, not even a TCP reset.
     pub off: bool,
     pub power_losses: u64,
     /// The skew of the node's wall clock, in nanoseconds.
@@ -95,7 +95,7 @@ pub struct Node {
     pub runnable: bool,
     /// When the process's `epoll_wait` times out.
     wake_at: Option<Time>,
-    /// The process waits for its slow disk until this time, and does nothing else.
+    /// The time until which the process is blocked on slow disk I/O.
     busy_until: Time,
     /// The (token, flags) events that the process's next `epoll_wait` returns.
     events: Vec<(u64, u32)>,
@@ -139,8 +139,8 @@ impl Kernel {
         (self.elapsed() + WALL_AT_START).wrapping_add_signed(self.nodes[self.current].wall_ahead)
     }
 
-    /// Lets busy-waiting end: after many clock reads in one turn, each further read advances time
-    /// slightly.
+    /// Counts a clock read. Once a process has read the clock many times without yielding, each
+    /// further read advances time slightly, so that a busy-wait loop terminates.
     pub fn clock_is_read(&mut self) {
         self.clock_reads += 1;
         if self.clock_reads > CLOCK_READS_PER_TURN {
@@ -174,8 +174,8 @@ impl Kernel {
     }
 }
 
-/// A node's IP address, starting at 127.0.1.1. Loopback keeps traffic on this machine should a call
-/// ever reach the real kernel.
+/// A node's IP address, starting at 127.0.1.1. Loopback addresses keep traffic on the host if a
+/// call ever reaches the real kernel.
 pub fn address_of(node: NodeId) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 1, node as u8 + 1)
 }

@@ -15,14 +15,15 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, renameat, statat,
 use super::disk::{FileId, identify};
 use super::{Errno, Kernel, NodeId, Random};
 
-/// The maximum number of unsynced changes per directory. Beyond it, the oldest become durable, as a
-/// real disk would have written them after a few seconds.
+/// The maximum number of unsynced changes per directory. Beyond this limit the oldest changes
+/// become durable, as a real disk would have written them after a few seconds.
 const CHANGES_MAX: usize = 1000;
 
 #[derive(Default)]
 pub(super) struct Names {
     directories: BTreeMap<FileId, Directory>,
-    /// Holds removed files while a power failure can still restore them.
+    /// The directory that holds removed files for as long as a simulated power failure can restore
+    /// them.
     trash: Option<PathBuf>,
     counter: u64,
 }
@@ -176,8 +177,8 @@ impl Names {
         Ok(kept)
     }
 
-    /// The holding directory for removed files. It must be on the nodes' file system for renames to
-    /// work.
+    /// The directory that holds removed files until their removal is durable. It must be on the
+    /// same file system as the nodes' data, because files are moved into it by renaming.
     fn trash(&mut self) -> &Path {
         self.trash.get_or_insert_with(|| {
             let path = crate::scratch::path_for_removed_files();
@@ -211,7 +212,8 @@ impl Change {
         }
     }
 
-    /// Makes the change durable, so that a file it removed can no longer be restored.
+    /// Makes this directory change durable. If it removed a file, a power failure can no longer
+    /// restore that file.
     fn last(self) {
         if let Self::Removed(_, kept) | Self::Renamed { replaced: Some(kept), .. } = self {
             remove_whole(CWD, kept.as_os_str());

@@ -17,10 +17,11 @@ pub struct Network {
     pub losses: u64,
     /// One-way network partitions, as (from, to).
     pub cuts: BTreeSet<(NodeId, NodeId)>,
-    /// The node that a new connection reaches instead of the intended one, by (from, to).
+    /// Redirected connections: maps (source, intended destination) to the node that a new
+    /// connection reaches instead.
     pub redirects: BTreeMap<(NodeId, NodeId), NodeId>,
     pub delays: Vec<super::ConnectionDelay>,
-    /// JANUS_PACKETS=1 prints each packet when it arrives.
+    /// Whether to print each packet when it arrives. Enabled by `JANUS_PACKETS=1`.
     shows_packets: bool,
     /// Packets held back until a network partition heals.
     held: VecDeque<Packet>,
@@ -63,8 +64,8 @@ impl Default for Network {
 }
 
 impl Network {
-    /// Drops a powered-off node's packets that a network partition holds or will hold, as it cannot
-    /// retransmit them.
+    /// Drops the packets from a powered-off node that a network partition blocks or will block,
+    /// because the node cannot retransmit them.
     pub fn forget_held(&mut self, node: NodeId) {
         self.held.retain(|packet| packet.from != node);
         let cuts = &self.cuts;
@@ -122,9 +123,9 @@ impl Kernel {
 
     fn deliver(&mut self, packet: Packet) {
         if self.nodes[packet.to].off {
-            // TCP retransmits with exponential backoff. Once the machine is back, it does not know
-            // the connection and sends a reset. If the packet were dropped, the sender would wait
-            // forever.
+            // The destination is powered off, so retransmit with exponential backoff, as TCP does.
+            // After its restart, the destination responds with a reset. Dropping the packet would
+            // leave the sender waiting forever.
             let again = self.now + ((200 * MILLISECOND) << packet.tries.min(9));
             let number = self.count();
             let packet = Packet { tries: packet.tries + 1, ..packet };

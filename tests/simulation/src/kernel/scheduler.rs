@@ -74,7 +74,8 @@ impl Kernel {
     pub fn ring(&mut self, descriptor: c_int) -> bool {
         let Some(node) = self.alarms.get(&descriptor) else { return false };
         let node = &mut self.nodes[*node];
-        // Ignore the scheduler's own wake-up, which only ends the turn of an idle process.
+        // Make the process runnable unless it is marked `idle`. In that state, the eventfd write
+        // comes from the wake-up that hands control back to the scheduler.
         node.runnable |= !node.idle;
         true
     }

@@ -1,7 +1,7 @@
 //! Simulated TCP sockets: connection setup, ordered delivery, flow control, close and reset.
 //!
-//! Each socket has a real descriptor behind its number, or the C library would give the same number
-//! to a file.
+//! Each simulated socket reserves a real file descriptor, so that the C library does not give the
+//! same number to a file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::MaybeUninit;

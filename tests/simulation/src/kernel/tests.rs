@@ -97,7 +97,7 @@ fn a_connection_is_refused_where_nobody_listens() {
     let mut world = World::new(1, 2);
     let error = run(&mut world, 0, async { connect(1).await.unwrap_err() });
     assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
-    // A powered-off machine does not even reject connections.
+    // Check that connecting to a powered-off machine hangs instead of being refused.
     world.cut_power(1);
     let answer = Rc::new(RefCell::new(None));
     let seen = answer.clone();
@@ -426,7 +426,8 @@ fn a_disk_is_full_or_fails_until_the_history_mends_it() {
     );
 }
 
-/// Only the writing process blocks. It handles the input that arrived meanwhile before its timers.
+/// A slow disk blocks only the process that writes to it. Afterwards, that process handles the
+/// input that arrived meanwhile before its timers fire.
 #[test]
 fn a_slow_disk_holds_up_its_own_process_only() {
     let folder = Folder::new("slow");

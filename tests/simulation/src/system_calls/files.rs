@@ -7,8 +7,8 @@ use libc::{c_int, c_void, size_t, ssize_t};
 use super::{answer, kernel};
 use crate::kernel::{Errno, Kernel, Running};
 
-/// Runs a change through the running process's simulated disk. `None` if this thread has no
-/// simulated kernel, or the test harness makes the change.
+/// Applies a file system change to the running process's simulated disk. Returns `None` if this
+/// thread has no simulated kernel, or if the caller is the test harness.
 pub(super) fn on_disk<T>(
     work: impl FnOnce(&mut Kernel) -> Result<T, Errno>,
 ) -> Option<Result<T, Errno>> {
@@ -42,7 +42,8 @@ unsafe extern "C" fn write(descriptor: c_int, from: *const c_void, length: size_
         0..=2 => None,
         _ => on_disk(|kernel| {
             let file = borrow(descriptor)?;
-            // Pipes have no position, and the simulated disk ignores them.
+            // Use position 0 if the descriptor is not seekable, such as a pipe. The simulated disk
+            // ignores those descriptors.
             let position = rustix::fs::tell(file).unwrap_or(0);
             kernel.write_file(file, position, length)
         }),

@@ -38,15 +38,16 @@ thread_local! {
     static KERNEL: Cell<*mut Kernel> = const { Cell::new(null_mut()) };
 }
 
-/// Boots a kernel for this thread. It is never freed, because destructors may still make system
-/// calls.
+/// Installs `kernel` as this thread's simulated kernel. It is never freed, because destructors may
+/// still make system calls.
 pub fn boot(kernel: Kernel) {
     KERNEL.set(Box::into_raw(Box::new(kernel)));
 }
 
-/// Runs `work` on this thread's kernel. `None` if there is none, or if the call is reentrant.
+/// Runs `work` on this thread's simulated kernel. Returns `None` if the thread has none, or if the
+/// call is reentrant.
 pub fn kernel<T>(work: impl FnOnce(&mut Kernel) -> T) -> Option<T> {
-    /// Puts the kernel back, also when `work` panics.
+    /// A drop guard that restores the thread-local kernel pointer, even if `work` panics.
     struct Back(*mut Kernel);
     impl Drop for Back {
         fn drop(&mut self) {

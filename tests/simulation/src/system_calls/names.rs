@@ -1,4 +1,5 @@
-//! Creating, renaming and removing files. The standard library uses no other functions for that.
+//! Replaces libc's functions that create, rename and remove files. Rust's standard library uses
+//! only these for such operations.
 
 use std::ffi::{CStr, OsStr};
 use std::os::fd::BorrowedFd;

@@ -1,4 +1,5 @@
-//! Random numbers: ids, the order of hash maps, the choices of tokio's `select!`.
+//! Replaces libc's `getrandom`, to make ids, hash map order and the choices of tokio's `select!`
+//! deterministic.
 //!
 //! The crate `getrandom` looks this function up by name at run time; `build.rs` exports it.
 
@@ -9,8 +10,8 @@ use libc::{c_uint, c_void, size_t, ssize_t};
 use super::kernel;
 use crate::kernel::Random;
 
-/// The seed for calls before the kernel boots and from other threads, so that these are
-/// deterministic too.
+/// The seed for `getrandom` calls made before the simulated kernel boots or from other threads, so
+/// that those calls are also deterministic.
 static OUTSIDE: AtomicU64 = AtomicU64::new(1);
 
 /// Resets the `OUTSIDE` seed, so that a run does not depend on what the process did before.

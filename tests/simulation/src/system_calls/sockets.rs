@@ -230,7 +230,8 @@ unsafe extern "C" fn recv(
     })
 }
 
-/// Simulated only for sockets, because the servers never write files with `writev`.
+/// Replaces libc's `writev`. It is simulated only for sockets, because the servers never use it on
+/// files.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn writev(descriptor: c_int, from: *const iovec, count: c_int) -> ssize_t {
     let sent = ours(descriptor, |kernel| {

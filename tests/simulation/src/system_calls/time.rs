@@ -17,8 +17,8 @@ unsafe extern "C" fn clock_gettime(clock: c_int, to: *mut timespec) -> c_int {
     0
 }
 
-/// Returns immediately, because all nodes share this thread. The log cleaner's IO throttling thus
-/// has no effect.
+/// Replaces libc's `clock_nanosleep`. It returns immediately, because sleeping would block all
+/// simulated nodes, which share one thread. The log cleaner's I/O throttling thus has no effect.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_nanosleep(
     clock: c_int,

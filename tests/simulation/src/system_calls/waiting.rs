@@ -26,7 +26,8 @@ unsafe extern "C" fn epoll_wait(
             events.len() as c_int
         }
         Some(Err(scheduler)) => {
-            // Wake outside the kernel call, because waking writes to the runtime's eventfd.
+            // Wake the scheduler only after the call into the simulated kernel has returned,
+            // because waking makes another system call (a write to the runtime's eventfd).
             if let Some(scheduler) = scheduler {
                 scheduler.wake();
             }

@@ -120,8 +120,9 @@ impl Model for Switch {
         if world.broken > 0 {
             return Some(BROKEN[world.broken as usize]);
         }
-        // A lost or restored ensemble may still claim to be serving. Controllers must ignore that
-        // claim.
+        // When counting active stores, skip a ZooKeeper ensemble that was lost or restored from a
+        // backup. Its outdated mode record may still mark it as active, and controllers must ignore
+        // that.
         let newest = world.stores.iter().map(|store| store.mode.generation).max();
         let counts = |s: usize| {
             !(self.bounds.recovery || self.bounds.old_ensemble)
@@ -177,8 +178,8 @@ impl Model for Switch {
     }
 
     fn canonical(&self, world: &World) -> World {
-        // Sort the controllers by their state and the stores that they lead: nothing else refers to
-        // them.
+        // Normalize controller ids by sorting the controllers by their state and by the stores that
+        // they lead. No other part of the model state contains a controller id.
         let leads = |c: usize| world.stores.map(|store| store.leader == c as u8);
         let mut order = [0, 1, 2];
         order.sort_by_key(|c| (world.controllers[*c], leads(*c)));

@@ -1,9 +1,10 @@
-//! Models a mode switch with three controllers, an ensemble, raft groups, and brokers that follow
-//! the metadata.
+//! Models a mode switch with three controllers, a ZooKeeper ensemble, raft groups, and brokers that
+//! follow the metadata.
 //!
-//! Controller decisions come from the production code in `metadata::switch`, and `Rules` selects
-//! those that a mutant ignores. This module defines the state, `steps` the transitions, `explore`
-//! the invariants, and `worlds` the configurations and mutants.
+//! Controller decisions come from the production code in `metadata::switch`. A mutant (a
+//! deliberately broken variant) disables some of the safety rules in `Rules`. This module defines
+//! the state, `steps` the transitions, `explore` the invariants, and `worlds` the configurations
+//! and mutants.
 
 mod explore;
 mod steps;
@@ -77,8 +78,8 @@ const NONE: u8 = 9;
 /// The image number of a partially copied metadata image. Complete images are numbered from 1.
 const TORN: u8 = 0;
 
-/// The durable record that determines which store serves. Generation 0 means that the store is
-/// empty.
+/// The durable record that says which metadata store is active. Its generation counts mode switches
+/// and recoveries; 0 means that the store is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct ModeRecord {
     generation: u8,
@@ -88,9 +89,9 @@ struct ModeRecord {
     next: u8,
 }
 
-/// A position in the metadata history. An image is represented by its number of changes. Each
-/// change builds on the previous one, so equal numbers mean equal images, unless there was an
-/// illegal commit, which the model checks for.
+/// A position in the sequence of metadata changes. The model represents a metadata image by its
+/// number of changes. Equal numbers mean equal images unless there was an illegal commit, which the
+/// model checks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Position {
     generation: u8,
@@ -104,11 +105,11 @@ struct Store {
     image: u8,
     term: u8,
     leader: u8,
-    /// The position in the old store's metadata up to which this store, as a switch's target, has
-    /// copied.
+    /// If this store is the target of a mode switch, the position up to which it has copied the old
+    /// store's metadata.
     copied: Position,
-    /// The newest metadata image that this store, as a switch's target, has confirmed copying. A
-    /// confirmation may arrive arbitrarily late, even from a deposed leader.
+    /// If this store is the target of a mode switch, the newest metadata image that it has
+    /// confirmed as copied. A confirmation may arrive arbitrarily late, even from a deposed leader.
     confirmed: u8,
 }
 
@@ -135,8 +136,8 @@ enum Act {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Controller {
     life: Life,
-    /// The generation (the counter of mode switches and recoveries) of `home`, the last active
-    /// store that this controller knows. Both are on its disk.
+    /// The generation (the counter of mode switches and recoveries) of `home`, the last metadata
+    /// store that this controller saw active. The controller persists both fields on its disk.
     generation: u8,
     home: u8,
     /// The second metadata store that the controller has open: a switch's target, or the store that
@@ -181,11 +182,11 @@ struct Bounds {
     changes: u8,
     /// The total number of crashes, expired sessions and spurious elections.
     faults: u8,
-    /// Whether one crash may be permanent. If so, progress requires only an active controller.
-    /// Otherwise a planned switch must also complete.
+    /// Whether one controller may crash permanently. If true, the liveness check requires only an
+    /// active controller. If false, a planned mode switch must also complete.
     for_ever: bool,
     aborts: u8,
-    /// The ensemble may be shut down after a switch to raft.
+    /// Whether the ZooKeeper ensemble may be shut down after a switch to raft mode.
     ensemble_goes: bool,
     /// Whether ZooKeeper may be lost just as a switch to raft commits. An operator then activates
     /// the raft store with `janus mode recover`, and ZooKeeper may still return.
@@ -196,33 +197,38 @@ struct Bounds {
     target_forgets: bool,
 }
 
-/// The safety rules of the switch. `Rules::new()` enables all of them, and mutants disable
-/// individual ones.
+/// The safety rules of the mode switch. `Rules::new()` enables all of them. Mutants (deliberately
+/// broken variants of the model) disable individual rules.
 #[derive(Clone, Copy)]
 struct Rules {
     /// Whether the target store compares itself with the source, and copies missing changes, before
     /// it becomes active.
     finish_compares: bool,
-    /// The target store persists how far it has copied the source, so that its next leader knows
-    /// too.
+    /// Whether a mode switch's target store persists how far it has copied the old store, so that
+    /// the position survives a leader change.
     copy_keeps_position: bool,
-    /// A controller records the target store on its disk before opening it.
+    /// Whether a controller records a mode switch's target store on its own disk before opening
+    /// that store.
     hint_names_target: bool,
     /// Controllers keep the old metadata store open until the switch's target store is active.
     source_stays_open: bool,
     /// Whether a store rejects metadata changes from an older generation (the counter of mode
     /// switches and recoveries) than its own.
     changes_check_generation: bool,
-    /// A store rejects a request to become a switch's target or the active store if the request's
-    /// generation is older than its own.
+    /// Whether a metadata store refuses to become a mode switch's target or the active store if the
+    /// request has an older generation (the counter of mode switches and recoveries) than the
+    /// store.
     copies_check_generation: bool,
-    /// A switch is committed by a record in the source store that names its successor.
+    /// Whether a mode switch is committed by writing a record to the old metadata store that names
+    /// the new one.
     names_successor: bool,
-    /// A switch is committed only after the target store has confirmed the metadata image.
+    /// Whether a mode switch is committed only after the target store has confirmed that it has
+    /// copied the current metadata.
     confirm: bool,
     /// When a target store confirms that it has copied the metadata, the message names that store.
     confirmation_names_target: bool,
-    /// A switch cannot be aborted while the write that commits it has an unknown outcome.
+    /// Whether a mode switch cannot be aborted while the outcome of the write that commits it is
+    /// unknown.
     abort_waits: bool,
     /// After a commit with an unknown outcome, a controller reloads the store before it writes
     /// again.
@@ -230,13 +236,14 @@ struct Rules {
     /// Whether a store's leader becomes the active controller only if that store's `ModeRecord`
     /// marks the store as active.
     mode_names_store: bool,
-    /// A controller does not become active on a store whose generation is older than the one
-    /// recorded on the controller's disk.
+    /// Whether a controller refuses to become active on a metadata store whose generation (the
+    /// counter of mode switches and recoveries) is older than the one on the controller's disk.
     hint_outranks_store: bool,
-    /// `janus mode recover` raises the generation on every controller's disk before the target
-    /// serves.
+    /// Whether `janus mode recover` raises the generation (the counter of mode switches and
+    /// recoveries) on every controller's disk before the recovered store becomes active.
     recovery_tells_all: bool,
-    /// Controllers set their watch on the mode record before they read it.
+    /// Whether controllers set their watch on the `ModeRecord` before they read it, so that they
+    /// cannot miss a change.
     watch_first: bool,
     /// Brokers reject metadata that is older than their own.
     brokers_compare: bool,
@@ -303,8 +310,8 @@ impl World {
         it.life == Life::Up && (it.home == s || it.target == s)
     }
 
-    /// Whether the store can elect, commit and be read. A raft group needs a majority of the
-    /// controllers to have it open.
+    /// Whether metadata store `s` can hold elections, commit and serve reads. A raft group can do
+    /// so only if a majority of the controllers have it open.
     fn available(&self, s: u8) -> bool {
         if s == ENSEMBLE {
             return !self.ensemble_off;
@@ -325,8 +332,8 @@ impl World {
         Position { generation: it.generation, term: it.term, image: it.image }
     }
 
-    /// Updates the controller's record of the serving store, and closes the stores that it no
-    /// longer needs.
+    /// Updates which metadata store controller `c` regards as active, and closes the stores that it
+    /// no longer needs.
     fn learn(&mut self, c: u8, seen: Seen<'_, Name>) {
         let hint = self.controllers[c as usize].hint().learn(seen);
         self.remember(c, &hint);
@@ -357,7 +364,8 @@ impl World {
         }
     }
 
-    /// Clears the active-controller state of a standby.
+    /// If controller `c` is a standby, clears the in-memory fields that only an active controller
+    /// uses.
     fn forget(&mut self, c: u8) {
         let it = self.controller(c);
         if it.act == Act::Standby {

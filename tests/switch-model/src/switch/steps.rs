@@ -57,7 +57,8 @@ impl Switch {
             take(Kind::Program, "{s} accepts the change of {c}", next);
         }
 
-        // The controller rereads the store after a lost response or a leadership change.
+        // Model the controller reloading the metadata store after a lost response or a leadership
+        // change.
         let deposed = store.leader != c || store.term != it.term || !world.available(home);
         if deposed {
             let mut next = *world;
@@ -76,7 +77,7 @@ impl Switch {
             }
         }
 
-        // Step 1: plan a switch, or abort it.
+        // Step 1 of a mode switch: record the planned switch, or abort it.
         let leads = self.accepts(world, c) && (store.leader == c || !rules.abort_waits);
         let decides = matches!(it.act, Act::Serving | Act::Frozen)
             || (it.act == Act::Switching && !rules.abort_waits);
@@ -111,7 +112,7 @@ impl Switch {
             take(Kind::Outside, "somebody aborts: {c} takes `next` out of {s}", next);
         }
 
-        // Steps 4 and 5: freeze metadata changes and commit the switch.
+        // Steps 4 and 5 of a mode switch: stop accepting metadata changes, and commit the switch.
         if it.act == Act::Serving && it.next != NONE {
             take(Kind::Program, "4. {c} stops deciding", changed(Act::Frozen));
         }
@@ -121,8 +122,8 @@ impl Switch {
                 "{c} has waited long enough and decides again",
                 changed(Act::Serving),
             );
-            // Consider every store's confirmation that it copied the metadata: even an old one may
-            // arrive now.
+            // Check whether the target store has confirmed copying the metadata. Try every store's
+            // confirmation, because a delayed one from an earlier switch may arrive at this point.
             let known =
                 ModeRecord { generation: it.generation, serves: home, next: it.next }.record();
             let confirmed = world.stores.iter().zip(0..).any(|(store, s)| {
@@ -199,8 +200,8 @@ impl Switch {
             }
         }
 
-        // Step 6: take over once the source store's mode record names this target as the active
-        // store.
+        // Step 6 of a mode switch: activate the target store once the old store's `ModeRecord`
+        // names it as the active store.
         let source = world.stores[it.home as usize];
         let record = source.mode;
         let stored = store.mode.stored().filter(|_| rules.copies_check_generation);
@@ -250,8 +251,8 @@ impl Switch {
             }
         };
 
-        // Read the mode record of the last known serving store. It may name a target or a
-        // successor.
+        // Read the `ModeRecord` of the last store that this controller saw active. It may name a
+        // mode switch's target, or a store that has already taken over.
         if it.act == Act::Standby && world.available(it.home) && home.generation >= it.generation {
             if rules.watch_first || it.watch == 0 {
                 let mut next = *world;
@@ -278,7 +279,8 @@ impl Switch {
             next.learn(c, Seen::Target(&mode.record()));
             take("{c} sees that {s} serves, or did", it.target, next);
         }
-        // Learn of a newer store generation from other controllers.
+        // Let this controller learn from the other controllers that a later mode switch or recovery
+        // has activated a newer store.
         for peer in world.controllers.iter().filter(|peer| peer.life == Life::Up) {
             let mut next = *world;
             next.learn(c, Seen::Peer(&peer.hint()));
@@ -311,9 +313,9 @@ impl Switch {
                 (true, true) => it.hint().serves(store.mode.stored().as_ref()),
                 (true, false) => store.mode.serves == s,
             };
-            // Let a controller become active only on its own recorded store. If a mutant disables
-            // one of the two rules below, any store that it leads will do, including a switch's
-            // target.
+            // Let a controller become active only on the metadata store recorded on its disk
+            // (`home`). If either of the two rules below is disabled, allow any store that it
+            // leads, including a mode switch's target.
             let at_home = s == it.home || !rules.mode_names_store || !rules.hint_outranks_store;
             let idle = it.act == Act::Standby || it.home != s;
             if store.leader == c && at_home && serves && idle && world.available(s) {
@@ -369,8 +371,8 @@ impl Switch {
         }
     }
 
-    /// Makes a target store lose all copied metadata, or the newest change, while its confirmations
-    /// are still in transit.
+    /// Generates the faults in which a mode switch's target store loses all copied metadata, or the
+    /// newest change, while its confirmations of the copy are still in transit.
     pub(super) fn forget_copy(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
         for (store, s) in world.stores.into_iter().zip(0..) {
             if world.faults_left == 0 || store.mode.next != s {

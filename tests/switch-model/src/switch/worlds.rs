@@ -1,4 +1,5 @@
-//! The configurations to explore, and the mutants that they must catch.
+//! The model configurations to explore, and the mutants (variants with a safety rule disabled) that
+//! the exploration must detect.
 
 use super::{Bounds, ENSEMBLE, Rules, Switch};
 use crate::explorer::Report;
@@ -23,8 +24,8 @@ const RECOVERY: Bounds = Bounds { faults: 2, recovery: true, ..ONCE };
 const FORGETS: Bounds = Bounds { target_forgets: true, for_ever: false, ..ONCE_BACK };
 const OLD_ENSEMBLE: Bounds = Bounds { old_ensemble: true, switches: 2, changes: 2, ..ONCE_BACK };
 
-/// The named exploration bounds that are checked with all safety rules enabled. None covers all the
-/// states of another.
+/// The named exploration bounds that are checked with all safety rules enabled. No entry is
+/// redundant: none explores all the states of another.
 #[rustfmt::skip]
 const WORLDS: [(&str, Bounds); 12] = [
     ("to raft, 2 faults, abort", Bounds { aborts: 1, ..TWO_FAULTS }),
@@ -58,7 +59,8 @@ const DEEP: [(&str, Bounds); 10] = [
 
 type Mutant = (&'static str, Bounds, fn(&mut Rules), &'static str);
 
-/// Each mutant disables a rule and names the expected violation, or "" if the rule is redundant.
+/// The deliberately broken variants of the model. Each disables a safety rule and names the
+/// expected violation, or "" if the rule is redundant.
 #[rustfmt::skip]
 const MUTANTS: [Mutant; 20] = [
     ("a target that forgets serves unverified", FORGETS, |it| it.finish_compares = false, "I2"),

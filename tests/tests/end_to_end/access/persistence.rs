@@ -53,8 +53,8 @@ fn assert_enforced(cluster: &Cluster) {
     assert!(produce("prices").failure(1).contains("Topic authorization failed"));
 }
 
-/// Asserts that other users cannot reach a file that contains the secret, and counts the files that
-/// do contain it.
+/// Counts the files under `path` that contain `secret`, and asserts that other OS users cannot
+/// access any of them.
 fn private_copies(path: &Path, secret: &[u8], is_reachable: bool) -> usize {
     let Ok(metadata) = path.metadata() else { return 0 };
     let is_reachable = is_reachable && metadata.permissions().mode() & 0o077 != 0;
@@ -187,7 +187,7 @@ fn access_znodes(ensemble: &Ensemble) -> BTreeMap<String, Value> {
     znodes
 }
 
-/// Formats a directory and returns the command of its server.
+/// Formats a data directory, and returns the command that starts a Janus server of this role on it.
 fn server(directory: &Path, role: &str, cluster_id: &str, properties: &str) -> Program {
     let file = directory.join(format!("{role}.properties"));
     let root = directory.display();
@@ -203,7 +203,8 @@ fn server(directory: &Path, role: &str, cluster_id: &str, properties: &str) -> P
     Program::new(binaries().join(format!("janus-{role}"))).argument(file)
 }
 
-/// Starts a controller and a broker on Kafka's ensemble and on its port.
+/// Starts a Janus controller and broker that take over a Kafka cluster's ZooKeeper ensemble and
+/// broker port.
 fn take_over(directory: &Path, kafka: &KafkaCluster, cluster_id: &str) -> [Background; 2] {
     let properties = format!(
         "node.id=101\nlisteners=CONTROLLER://127.0.0.1:0\nzookeeper.connect={}\n",

@@ -1,4 +1,5 @@
-//! Each quota throttles, and holds against clients that ignore the throttle time.
+//! Tests that each quota type throttles clients, even those that ignore the throttle time in
+//! responses.
 
 use std::io::Write;
 use std::net::TcpStream;

@@ -24,8 +24,8 @@ fn steps(page: &str, heading: &str) -> Vec<Example> {
     steps.retain(|it| it.heading == heading && (it.is_for_machine || !it.is_for_local));
     assert!(!steps.is_empty(), "{page} has no runbook {heading}");
     for step in &mut steps {
-        // Skip the lines that name the newest metadata copy, which depends on the incident. The
-        // tests of local clusters check them.
+        // Drop the expected output lines that name the newest copy of the metadata, because they
+        // vary with the incident. The tests on local clusters check those lines.
         let is_general =
             |line: &&str| !line.contains(", offset ") && !line.contains("recovered from");
         step.shown = Vec::from_iter(step.shown.lines().filter(is_general)).join("\n");
@@ -155,8 +155,8 @@ impl<'a> Operator<'a> {
 
     fn recover_quorum(&self) {
         let mut steps = steps(RECOVERY, "Lost quorum");
-        // Accept either output: the manual recovers from a broker's copy of the metadata, but the
-        // surviving controller's may be newer.
+        // Accept two variants of the output. The manual shows a recovery from a broker's copy of
+        // the metadata, but the surviving controller's copy may be newer.
         let of_broker = std::mem::take(&mut steps[2].shown);
         let of_controller = of_broker
             .replace("no responding broker had received", "only lost or silent servers had");

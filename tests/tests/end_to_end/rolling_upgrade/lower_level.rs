@@ -1,5 +1,6 @@
-//! An upgrade from a release with a lower feature level. Its servers block finalizing, and are
-//! locked out afterwards. `JANUS_LEVEL_1_BIN_DIR` holds its programs.
+//! Tests an upgrade from a release with a lower feature level. Servers of that release prevent
+//! finalizing a higher level, and are rejected once it is finalized. `JANUS_LEVEL_1_BIN_DIR` holds
+//! the release's programs.
 
 use std::path::PathBuf;
 
@@ -23,7 +24,8 @@ fn soak_servers_of_a_lower_level_block_finalizing_and_are_then_locked_out() {
             operator.finalize();
             operator.administer(&new);
             operator.start_outdated_servers();
-            // Switch modes: old servers must also be locked out of the new metadata store.
+            // Switch modes, to check that servers of the old release are also rejected with the new
+            // metadata store.
             operator.switch_mode();
             operator.start_outdated_servers();
         });
@@ -36,7 +38,8 @@ impl Operator<'_> {
         self.restart(self.new, &BROKERS[..2]);
         self.assert_blocked_by("broker 3");
         self.restart(self.new, &CONTROLLERS[..1]);
-        // Make a new and then an old controller active, and let each start one mode switch.
+        // Make a controller of the new release active, and then one of the old release. Let each
+        // start one mode switch.
         for controller in [101, 102] {
             self.elect(controller);
             self.administer(self.new);
@@ -44,8 +47,8 @@ impl Operator<'_> {
             self.switch_mode();
         }
         self.restart(self.new, &BROKERS[2..]);
-        // Elect an old controller, which cannot decode the finalize request that a new broker
-        // forwards.
+        // Elect a controller of the old release. It cannot decode the request to finalize features
+        // that an upgraded broker forwards.
         self.elect(102);
         let remote = format!("features finalize --bootstrap {}", self.cluster.bootstrap);
         let error = self.cluster.janus(&remote).run().failure(1);

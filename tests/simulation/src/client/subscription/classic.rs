@@ -78,7 +78,8 @@ impl Subscriber<'_> {
     async fn sync(&mut self, joined: JoinGroupResponse) -> Result<(), Failure> {
         let Member { group, topic, .. } = self.config;
         self.known_partitions = self.partitions();
-        // Only the leader gets the list of members.
+        // Compute the assignments if this member is the group leader. Other members get an empty
+        // member list.
         let assignments = joined.members.iter().enumerate().map(|(index, member)| {
             let partitions = self.known_partitions.iter().skip(index).step_by(joined.members.len());
             let assigned = TopicPartition {

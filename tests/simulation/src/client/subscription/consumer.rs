@@ -18,8 +18,8 @@ impl Subscriber<'_> {
     pub(super) async fn consumer_heartbeat(&mut self) -> Result<(), Failure> {
         let (epoch, before) = (self.epoch, self.owned.clone());
         self.exchange_heartbeat().await?;
-        // Save the assignment that the next heartbeat acknowledges. Its response may revoke more
-        // partitions, but the member owns those until a later heartbeat.
+        // Save the assignment that the next heartbeat acknowledges. That heartbeat's response may
+        // revoke more partitions, but the member owns them until it acknowledges the revocation.
         let acknowledged = self.owned.clone();
         if acknowledged != before {
             self.exchange_heartbeat().await?;

@@ -1,7 +1,7 @@
-//! A group member that owns partitions, with the classic protocol or that of KIP-848.
+//! A simulated consumer group member, using the classic protocol or that of KIP-848.
 //!
-//! A member stays past `stay_ms` until every partition has an owner, which verifies that the
-//! rebalance completes.
+//! A member stays in the group beyond its configured time (`stay_ms`) until every partition has an
+//! owner, which verifies that the rebalance completes.
 
 mod classic;
 mod consumer;
@@ -88,7 +88,8 @@ impl Subscriber<'_> {
         let Member { group, kind, stay_ms, .. } = self.config;
         let until = now() + stay_ms * MILLISECOND;
         self.client.evidence.borrow_mut().group(group).changed = now();
-        // Enable `group.version` in every round: a recovery from outdated metadata can disable it.
+        // Enable `group.version` on every iteration, because a recovery from outdated metadata can
+        // disable it.
         while *kind == MemberKind::Classic || self.client.enable(GROUP_VERSION, 1).await {
             let result = match kind {
                 MemberKind::Classic => self.classic_heartbeat().await,
@@ -192,7 +193,8 @@ impl Subscriber<'_> {
         }
     }
 
-    /// Records that this member owns `partitions`, and restarts its session from the time `sent`.
+    /// Records that this member owns `partitions`, and restarts its session timeout from `sent`,
+    /// the send time of its last request.
     fn own(&mut self, partitions: BTreeSet<LogId>, sent: Time) {
         if partitions != self.owned {
             let indexes: Vec<i32> = partitions.iter().map(|it| it.1).collect();

@@ -35,7 +35,8 @@ struct Producer<'a> {
     session: Session,
     /// The index of the current transaction in the checker's list, `Transactions::all`.
     transaction: usize,
-    /// Whether a request got no response. It may take effect at any time.
+    /// Whether one of this producer's requests got no response, and so may still take effect at any
+    /// time.
     has_lost_request: bool,
 }
 
@@ -58,7 +59,7 @@ enum End {
     Abandon,
 }
 
-/// How long a request is retried.
+/// How long the transactional producer retries a failed request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Retries {
     Unlimited,
@@ -182,7 +183,7 @@ impl Producer<'_> {
             && self.retry("bump its epoch", Retries::Unlimited, bump).await.is_ok()
         {
             // Count a changed producer id as a new producer instance: once the transactional id has
-            // expired, even a fenced producer can recreate it.
+            // expired, even a fenced producer can register it again with InitProducerId.
             if self.session.id != id && self.client.history.has_expirations() {
                 self.begin_instance(started);
             }
@@ -216,7 +217,8 @@ impl Producer<'_> {
         let (since, mut backoff) = (now(), PAUSE);
         loop {
             while self.client.evidence.borrow().unverified_disk {
-                // Wait, because the runbook for a restored broker disk requires producers to pause.
+                // Pause while a broker runs on a restored disk that is not repaired yet, as the
+                // recovery runbook requires of producers.
                 sleep(BACKOFF_MAX).await;
             }
             let result = attempt(self).await;
@@ -237,8 +239,8 @@ impl Producer<'_> {
         }
     }
 
-    /// Checks that a fenced producer has a valid cause: another producer with its transactional id,
-    /// a timeout, an expiration or its own delayed request.
+    /// Checks that a fencing error has a valid cause: another producer with the same transactional
+    /// id, a timeout, an expiration or the producer's own delayed request.
     fn check_failure(&self, failure: &Failure, started: Time) {
         let history = &self.client.history;
         let twins = history

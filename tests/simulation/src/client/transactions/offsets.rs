@@ -1,4 +1,4 @@
-//! The input of a consume-transform-produce loop. Every transaction starts from the group's
+//! Reads the input of a consume-transform-produce loop. Every transaction starts from the group's
 //! committed offset.
 
 use kafka::ErrorCode;

@@ -17,7 +17,7 @@ use crate::system_calls::kernel;
 
 const KEYS: u64 = 3;
 const VALUE_BYTES: usize = 20;
-/// The client's own error for a topic that was deleted during the transaction.
+/// The error that the simulated client itself returns if a topic is deleted during a transaction.
 const TOPIC_DELETED: Failure = Failure::Refused(ErrorCode::InconsistentTopicId);
 
 impl Producer<'_> {
@@ -119,8 +119,8 @@ impl Producer<'_> {
         }
     }
 
-    /// Records a transactional write as an ordinary one, for the `read_uncommitted` and durability
-    /// checks.
+    /// Records a transactional write for the checker. It is also recorded as a plain write, for the
+    /// `read_uncommitted` and durability checks.
     fn sent(&self, to: &Partition, write: Write, outcome: Outcome) {
         let result =
             write.offset.map_or("is not acknowledged".into(), |it| format!("is at offset {it}"));
@@ -136,8 +136,9 @@ impl Producer<'_> {
         );
     }
 
-    /// Reports OUT_OF_ORDER_SEQUENCE_NUMBER as a violation, unless the leader may lack the
-    /// producer's earlier batches, all of which were acknowledged.
+    /// Reports OUT_OF_ORDER_SEQUENCE_NUMBER as an invariant violation, because the producer's
+    /// earlier batches were all acknowledged. Does nothing if the leader may have deleted or lost
+    /// those batches.
     fn check_sequence_error(&self, leader: i32, log: LogId, to: &Partition) {
         let history = &self.client.history;
         let loses_records = history

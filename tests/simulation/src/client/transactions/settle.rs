@@ -115,7 +115,8 @@ impl Client {
         self.eventually("hanging", attempt).await
     }
 
-    /// Aborts hanging transactions that no coordinator knows, as `janus transactions abort` does.
+    /// Aborts hanging transactions (open in a partition but unknown to every coordinator), as
+    /// `janus transactions abort` does.
     async fn abort_open_transactions(&mut self, partition: &Partition) -> Result<(), Failure> {
         let (_, leader) = self.wire.leader(partition).await?;
         let (name, partition_indexes) =
@@ -170,7 +171,8 @@ impl Client {
         self.eventually("stuck", read).await;
     }
 
-    /// Retries for longer than any transaction timeout, then reports a violation.
+    /// Retries an operation for longer than any transaction timeout. Reports an invariant violation
+    /// if it never succeeds.
     async fn eventually<T>(
         &mut self,
         kind: &'static str,
