@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-/// One consistent view of the metadata.
+/// A consistent, read-only view of the cluster metadata.
 pub trait Cluster {
     fn topic(&self, name: &str) -> Option<Topic>;
 
@@ -31,7 +31,7 @@ pub struct Topic {
     pub partitions: i32,
 }
 
-/// Metadata given as plain values, to drive a shard without a broker.
+/// Cluster metadata given as plain values, so that a coordinator can run without a broker.
 #[derive(Clone, Debug, Default)]
 pub struct FixedCluster {
     pub topics: Vec<Topic>,

@@ -1,4 +1,5 @@
-//! What a shard asks the broker to do: send replies, append batches and make calls.
+//! The output of a coordinator state machine: replies to send, batches to append, and background
+//! work for the broker to run.
 
 use std::convert::Infallible;
 
@@ -8,11 +9,12 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyToken(pub u64);
 
-/// Identifies a write until its result is known. The shard chooses it.
+/// Identifies an append to the coordinator's internal topic until its result is known. The
+/// coordinator assigns the id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
-/// The actions that the broker must carry out after one step of a shard.
+/// The actions that the broker must carry out after a coordinator has handled an event.
 #[derive(Debug, PartialEq)]
 pub struct Effects<R, C = Infallible> {
     pub replies: Vec<(ReplyToken, R)>,
@@ -27,13 +29,13 @@ impl<R, C> Default for Effects<R, C> {
     }
 }
 
-/// One batch to append to the shard's partition.
+/// One record batch to append to the coordinator's partition of its internal topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Write {
     /// Identifies this write when [`Shard::written`](crate::Shard::written) reports its result.
     pub id: WriteId,
     pub batch: Batch,
-    /// The records, in order. Empty only for a marker.
+    /// The records of the batch, in order. Empty only if the batch is a transaction marker.
     pub records: Vec<Record>,
 }
 

@@ -18,21 +18,22 @@ pub use effects::{Batch, Effects, Marker, Record, ReplyToken, Write, WriteError,
 
 /// The state machine of a coordinator for one partition of its internal topic.
 pub trait Shard: Sized + Send + 'static {
-    /// The configuration, which is the same for all shards of a broker.
+    /// The coordinator's configuration. It is the same for every partition that the broker leads.
     type Config: Clone + Send + Sync + 'static;
     type Request: Clone + Send + 'static;
     type Reply: Send + 'static;
-    /// Work that the broker does for the shard, because it needs the network or is slow.
+    /// A task that the coordinator delegates to the broker, because it is slow or needs the
+    /// network.
     type Call: Send + 'static;
-    /// The result of a [`Shard::Call`], work that the broker does for the shard. It must identify
-    /// the call that it belongs to.
+    /// The result of a task that the coordinator delegated to the broker ([`Shard::Call`]). The
+    /// result must identify its task.
     type Outcome: Send + 'static;
     /// Why a record cannot be decoded.
     type ReplayError: std::error::Error;
 
-    /// If true, the shard serves only after its whole log is decoded and replicated. If false, the
-    /// load skips unreadable records that no replica can supply, and waits only briefly for
-    /// replication.
+    /// Whether the coordinator serves requests only after its whole log is decoded and replicated.
+    /// If false, loading skips records that are unreadable on every replica, and waits only briefly
+    /// for replication.
     const STRICT_LOAD: bool = false;
 
     /// Creates an empty shard, which [`Shard::replay`] then fills.
@@ -44,11 +45,11 @@ pub trait Shard: Sized + Send + 'static {
     /// Applies the next transaction marker of the log, in order with the records.
     fn replay_marker(&mut self, _producer_id: i64, _commit: bool) {}
 
-    /// Called once the whole log is replayed and is treated as replicated. The methods below are
-    /// called only after this one.
+    /// Called once the whole log is replayed and is treated as replicated. Requests, timers and
+    /// other events are delivered only after this call.
     fn loaded(&mut self, moment: &Moment<'_>) -> EffectsOf<Self>;
 
-    /// Serves a request. Its reply is among the effects of this call or of a later one; every token
+    /// Handles a request. The reply is returned by this call or by a later one. Every `ReplyToken`
     /// gets exactly one reply, at the latest from [`Shard::unload`].
     fn handle(
         &mut self,
@@ -67,8 +68,8 @@ pub trait Shard: Sized + Send + 'static {
         moment: &Moment<'_>,
     ) -> EffectsOf<Self>;
 
-    /// Delivers the result of a [`Shard::Call`]. Calls finish in any order, and are cancelled when
-    /// the shard is unloaded.
+    /// Delivers the result of a task that was delegated to the broker ([`Shard::Call`]). Tasks
+    /// finish in any order, and are cancelled when the coordinator is unloaded.
     fn called(&mut self, outcome: Self::Outcome, moment: &Moment<'_>) -> EffectsOf<Self>;
 
     /// Fires the expired timers. Called at [`Shard::next_timer_ms`], or later.
@@ -93,16 +94,17 @@ pub trait Shard: Sized + Send + 'static {
     /// Called when this broker loses the leadership. Returns replies to all waiting requests.
     fn unload(self) -> Vec<(ReplyToken, Self::Reply)>;
 
-    /// Names the owner of the record with this key for a log message, such as `group "billing"`.
+    /// Describes the group or transaction that a record key belongs to, for log messages. Example:
+    /// `group "billing"`.
     fn owner(_key: &Bytes) -> Option<String> {
         None
     }
 
-    /// Builds the error reply to a request that cannot reach a shard.
+    /// Builds the error reply to a request that the broker cannot deliver to the coordinator.
     fn reject(request: &Self::Request, rejection: Rejection) -> Self::Reply;
 }
 
-/// The replies, writes and calls that a shard of type `S` asks the broker to carry out.
+/// The replies, appends and background tasks that the coordinator `S` returns to the broker.
 pub type EffectsOf<S> = Effects<<S as Shard>::Reply, <S as Shard>::Call>;
 
 /// A record of the internal topic that is replayed while a coordinator loads.
@@ -123,7 +125,7 @@ impl<'a> Replayed<'a> {
     }
 }
 
-/// The time, leader epoch and cluster metadata that are passed to every step of a shard.
+/// The current time, leader epoch and cluster metadata, passed to a coordinator with every event.
 #[derive(Clone, Copy)]
 pub struct Moment<'a> {
     /// Monotonic time with an arbitrary origin, used for timers.
@@ -136,10 +138,10 @@ pub struct Moment<'a> {
     pub cluster: &'a dyn Cluster,
 }
 
-/// Why a request does not reach a shard.
+/// Why the broker cannot deliver a request to a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// The shard is still replaying its log. The client should retry.
+    /// The coordinator is still replaying its log. The client should retry.
     Loading,
     /// The internal topic does not exist yet, or the request queue is full. The client should
     /// retry.

@@ -7,14 +7,14 @@ use crate::request::{
     CommitOffsets, ConsumerHeartbeat, JOIN_EPOCH, Join, Request, STATIC_LEAVE_EPOCH, Sync,
 };
 
-/// The maximum length of a name. Records store it in two bytes, and a member id also needs space
-/// for a UUID after the name.
+/// The maximum length in bytes of a name, such as a group id. Records store a string's length as an
+/// `i16`, and the limit leaves space for the UUID suffix of a generated member id.
 pub(crate) const NAME_BYTES_MAX: usize =
     i16::MAX as usize - "-01234567-89ab-cdef-0123-456789abcdef".len();
 /// From this version on, SyncGroup must name its protocol (KIP-559).
 const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 
-/// Validates a request and checks it against the shard's limits.
+/// Validates a request and checks it against the group coordinator's limits.
 pub(crate) fn admit(
     request: &Request,
     config: &Config,

@@ -8,7 +8,8 @@ pub(crate) const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 pub(crate) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 pub(crate) const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 
-/// Settings of one shard; every shard of a broker gets the same ones.
+/// The settings of the group coordinator, shared by all partitions of `__consumer_offsets` on a
+/// broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// `group.min.session.timeout.ms`: the shortest session timeout that a member may request.
@@ -19,7 +20,8 @@ pub struct Config {
     pub group_initial_rebalance_delay_ms: i32,
     /// `group.max.size`: the maximum number of members in a classic group.
     pub group_max_size: usize,
-    /// `offset.metadata.max.bytes`: counted, as Kafka does, in UTF-16 code units.
+    /// `offset.metadata.max.bytes`: the maximum size of an offset commit's metadata. As in Kafka,
+    /// it is counted in UTF-16 code units.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: i64,
@@ -27,20 +29,24 @@ pub struct Config {
     pub offsets_retention_check_interval_ms: i64,
     /// `offsets.commit.timeout.ms`: how long a response waits for its write to be replicated.
     pub offsets_commit_timeout_ms: i64,
-    /// A new member whose JoinGroup waits longer than this is removed: its client has probably
-    /// disconnected, and would rejoin as a different member. Kafka hard-codes five minutes.
+    /// How long a new member's JoinGroup may wait before the member is removed. By then its client
+    /// has probably disconnected, and would rejoin as a different member. Kafka hard-codes five
+    /// minutes.
     pub new_member_join_timeout_ms: i64,
-    /// The maximum number of groups in a shard. A join or commit that would exceed it is rejected.
+    /// The maximum number of groups per partition of `__consumer_offsets`. A join or commit that
+    /// would exceed it is rejected.
     pub groups_max: usize,
     /// The maximum number of pending members per group. They have received a member id but have not
     /// joined with it yet (KIP-394).
     pub pending_members_max: usize,
-    /// The maximum size of one member's protocol names and metadata. More could not be persisted.
+    /// The maximum size in bytes of one member's protocol names and metadata. The limit exists
+    /// because they must be persisted in the group's record.
     pub member_metadata_bytes_max: usize,
     /// The maximum number of writes awaiting replication. At the limit, requests that write are
     /// rejected.
     pub writes_in_flight_max: usize,
-    /// Size above which a write that need not be atomic (expiry, topic deletion) is split.
+    /// The batch size in bytes above which a write is split, if it need not be atomic (offset
+    /// expiry, topic deletion).
     pub write_bytes_max: usize,
     pub consumer: ConsumerConfig,
 }
@@ -60,8 +66,8 @@ pub struct ConsumerConfig {
     pub regex_refresh_interval_ms: i64,
     /// The maximum number of distinct regular expressions in one group.
     pub patterns_max: usize,
-    /// The maximum number of partitions plus subscriptions for which the assignor runs inline. For
-    /// a larger group it runs on a background thread.
+    /// The largest group, measured as partitions plus subscriptions, whose assignment is computed
+    /// inline. For a larger group the assignor runs on a background thread.
     pub inline_assignment_max: usize,
 }
 

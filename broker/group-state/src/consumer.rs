@@ -45,8 +45,8 @@ pub(crate) struct ConsumerGroup {
     journal: Journal,
     pub(crate) origin: Origin,
     pub(crate) downgrade: Option<Downgrade>,
-    /// The value of `Context::metadata_version` when the subscribed topics were last checked for
-    /// changes.
+    /// The value of the metadata change counter (`Context::metadata_version`) when the subscribed
+    /// topics were last checked for changes.
     checked_version: Option<u64>,
     /// The job that is computing the next target assignment.
     assigning: Option<JobId>,
@@ -56,8 +56,9 @@ pub(crate) struct ConsumerGroup {
     refreshes: BTreeMap<Name, Refresh>,
     /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
     member_removed_ms: Option<i64>,
-    /// By member id, the last member epoch in which the member owned partitions of a deleted topic.
-    /// Used to reject late offset commits for that topic. Not persisted, so a failover loses it.
+    /// For each member id, the last member epoch in which the member owned partitions of a deleted
+    /// topic. Used to reject late offset commits for that topic. The map is not persisted, so it is
+    /// lost in a coordinator failover.
     deleted_topic_epochs: BTreeMap<Name, i32>,
 }
 

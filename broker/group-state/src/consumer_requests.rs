@@ -1,4 +1,5 @@
-//! Routes requests and write results to consumer groups, and swaps a group when its type changes.
+//! Routes requests and write results to consumer groups, and replaces a group when it converts
+//! between the classic and the consumer protocol.
 
 use coordinator_state::Cluster;
 use tracing::info;
@@ -24,8 +25,8 @@ impl Coordinator {
         let Some((group_id, member_id)) = request.membership() else { return Some(request) };
         let Some(group) = self.consumer_groups.get_mut(group_id) else { return Some(request) };
         if group.is_overdue() {
-            // The group's write has timed out. Reject the request but renew the session, so that
-            // slow replication does not expire members.
+            // The group's pending write to `__consumer_offsets` has timed out. Reject the request
+            // but renew the member's session, so that slow replication does not expire members.
             member_id.into_iter().for_each(|id| group.renew_session(context, cluster, id));
             context.reply(token, request.reject(GroupError::CoordinatorNotAvailable));
             return None;
@@ -77,8 +78,9 @@ impl Coordinator {
             (JOIN_EPOCH, None) if self.is_full() => return Err(GroupError::GroupMaxSizeReached),
             (JOIN_EPOCH, _) => {}
             (_, None) => return Err(GroupError::GroupIdNotFound),
-            // This member timed out, and the group then became a classic group. UNKNOWN_MEMBER_ID
-            // makes the client rejoin, whereas GROUP_ID_NOT_FOUND would be fatal to it.
+            // The sender was a member of a consumer group that has become a classic group since the
+            // member timed out. Return UNKNOWN_MEMBER_ID so that the client rejoins;
+            // GROUP_ID_NOT_FOUND would be fatal to it.
             (1.., Some(_)) => return Err(GroupError::UnknownMemberId),
             (_, Some(_)) => return Err(GroupError::NotAConsumerGroup),
         }
@@ -98,7 +100,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Runs an operation that is not triggered by a request, such as a timeout.
+    /// Runs an operation on a consumer group that is not triggered by a request, such as a timeout.
     pub(crate) fn with_consumer_group(
         &mut self,
         id: &Name,

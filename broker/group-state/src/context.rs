@@ -1,5 +1,5 @@
-//! The state that all groups of a shard share: the time, the configuration, the timers, and the
-//! effects of the current step.
+//! The state that all groups of one `__consumer_offsets` partition share: the clocks, the
+//! configuration, the timers, and the queued replies and writes.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +19,15 @@ use crate::{Effects, Moment, Name, Record, ReplyToken, Write, WriteId};
 /// later heartbeat.
 const JOBS_MAX: usize = 256;
 
-/// A write that waits for replication, and what depends on it.
+/// A write to `__consumer_offsets` that awaits replication, with the responses and state changes
+/// that depend on it.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     /// Responses to send once the write is replicated.
     pub(crate) replies: Vec<(ReplyToken, Reply)>,
-    /// OffsetFetch requests with `require_stable`. Their offsets are read only when this write
-    /// completes, because until then an earlier write can fail even if this one succeeds.
+    /// The OffsetFetch requests with `require_stable` that wait for this write. Their offsets are
+    /// read only when the write completes, because an earlier write that is still in flight can
+    /// fail even if this one succeeds.
     pub(crate) fetches: Vec<(ReplyToken, FetchOffsets)>,
     /// The offsets that the write sets or deletes.
     pub(crate) offsets: Vec<OffsetKey>,
@@ -56,13 +58,15 @@ pub(crate) struct Replacement {
     pub(crate) predecessor: Member,
     pub(crate) member_id: Name,
     pub(crate) token: ReplyToken,
-    /// The leader's id before the replacement. It is returned to clients that do not support
-    /// `skip_assignment`, so that they do not act as the leader without the member list.
+    /// The group leader's member id before the static member was replaced. It is returned to
+    /// clients that do not support `skip_assignment`, so that they do not act as the leader without
+    /// the member list.
     pub(crate) previous_leader: Name,
     pub(crate) can_skip_assignment: bool,
 }
 
-/// The time, configuration, timers and effects that all groups of a shard share.
+/// The clocks, configuration, timers and queued output that all groups of one `__consumer_offsets`
+/// partition share.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) config: Config,
@@ -96,7 +100,7 @@ impl Context {
         }
     }
 
-    /// Updates the clocks at the start of a step.
+    /// Updates the clocks before the coordinator handles an event.
     pub(crate) fn advance(&mut self, moment: &Moment<'_>) {
         self.monotonic_ms = self.monotonic_ms.max(moment.monotonic_ms);
         self.wall_ms = moment.wall_ms;
@@ -117,7 +121,8 @@ impl Context {
         WriteId(self.last_write_id.0 + 1)
     }
 
-    /// Queues a batch for appending. [`Context::take_write`] returns `in_flight` on completion.
+    /// Queues a batch for appending to the log. `in_flight` holds what depends on the write, and is
+    /// returned by [`Context::take_write`] when the write completes.
     pub(crate) fn write(&mut self, records: Vec<Record>, in_flight: InFlight) -> WriteId {
         let id = self.next_write_id();
         self.last_write_id = id;
@@ -152,7 +157,7 @@ impl Context {
         }
     }
 
-    /// Removes a write that was replicated, or failed.
+    /// Removes and returns the entry of a write that was replicated or has failed.
     pub(crate) fn take_write(&mut self, id: WriteId) -> Option<InFlight> {
         self.timers.cancel(&Timer::Write(id));
         self.writes.remove(&id)
@@ -176,7 +181,7 @@ impl Context {
         }
     }
 
-    /// Removes all writes in flight, when the shard is unloaded.
+    /// Removes and returns all writes in flight. Called when the coordinator is unloaded.
     pub(crate) fn take_writes(&mut self) -> Vec<InFlight> {
         std::mem::take(&mut self.writes).into_values().collect()
     }
@@ -186,7 +191,7 @@ impl Context {
         self.writes.len()
     }
 
-    /// Takes the effects that have accumulated since the last call.
+    /// Takes the replies, writes and background jobs that were queued since the last call.
     pub(crate) fn take_effects(&mut self) -> Effects {
         std::mem::take(&mut self.effects)
     }

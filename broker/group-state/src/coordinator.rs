@@ -1,4 +1,4 @@
-//! One shard of the coordinator: the groups and offsets of one partition of `__consumer_offsets`.
+//! The group coordinator for one partition of `__consumer_offsets`, with its groups and offsets.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ pub(crate) enum DeletedGroup {
     Consumer(Box<ConsumerGroup>),
 }
 
-/// The sizes of a shard's state, for the metrics.
+/// The numbers of groups, offsets and pending writes of one `__consumer_offsets` partition, for
+/// metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gauges {
     /// Groups by state (`NumGroups`, `NumGroupsStable` and so on).
@@ -96,8 +97,9 @@ impl Shard for Coordinator {
         self.context.take_effects()
     }
 
-    /// Handles a write's final result, so it is not called on a timeout. The shard itself fails the
-    /// waiting requests after `offsets.commit.timeout.ms`, and still applies a later result.
+    /// Handles the final result of a write. This is not called on a timeout: the coordinator itself
+    /// fails the waiting requests after `offsets.commit.timeout.ms`, and still applies a result
+    /// that arrives later.
     fn written(
         &mut self,
         id: WriteId,
@@ -197,7 +199,8 @@ impl Shard for Coordinator {
         self.context.take_effects()
     }
 
-    /// The deadline of the next timer. A loaded shard always has one, for offset expiry.
+    /// The deadline of the next timer. Never `None` after loading, because the offset expiry timer
+    /// is always armed.
     fn next_timer_ms(&self) -> Option<i64> {
         self.context.timers.next_ms()
     }
@@ -208,8 +211,8 @@ impl Shard for Coordinator {
         self.metadata_changed(moment)
     }
 
-    /// Notes that the cluster metadata has changed. Each consumer group checks it on its next
-    /// heartbeat.
+    /// Records that the cluster metadata has changed. Each consumer group rechecks its subscribed
+    /// topics on its next heartbeat.
     fn metadata_changed(&mut self, _: &Moment<'_>) -> Effects {
         self.context.metadata_version += 1;
         self.context.take_effects()
@@ -249,7 +252,7 @@ impl Shard for Coordinator {
 }
 
 impl Coordinator {
-    /// Counts the shard's groups, offsets and writes in flight.
+    /// Counts this coordinator's groups, offsets and writes in flight.
     pub fn gauges(&self) -> Gauges {
         let mut groups = BTreeMap::new();
         for group in self.all_groups() {
@@ -415,7 +418,7 @@ impl Coordinator {
         }
     }
 
-    /// Undoes the creation of a group by a commit that failed.
+    /// Removes a group that was created only for an offset commit, after that commit failed.
     fn remove_if_unused(&mut self, group_id: &Name) {
         let is_unused = self.groups.get(group_id).is_some_and(Group::is_unused);
         if is_unused && self.offsets.keys_of(group_id).is_empty() {

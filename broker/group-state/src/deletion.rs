@@ -16,7 +16,8 @@ use crate::request::DeleteOffsets;
 use crate::timers::Timer;
 use crate::{Name, ReplyToken, records};
 
-/// The bytes of a tombstone besides its names: lengths, partition, attributes and deltas.
+/// The size in bytes of a tombstone record, excluding the group id and topic name: lengths,
+/// partition index, attributes and deltas.
 const TOMBSTONE_OVERHEAD: usize = 32;
 
 /// The offsets and groups to delete with one batch of tombstones.
@@ -119,8 +120,9 @@ impl Coordinator {
     }
 
     /// Deletes the committed offsets of deleted topics, even if a topic was recreated under the
-    /// same name. If a metadata recovery may have lost the topic, it can still be restored, so its
-    /// offsets stay until they expire. Their stored topic id hides them from clients meanwhile.
+    /// same name. The exception is a topic that a metadata recovery may have lost: it can still be
+    /// restored, so its offsets are kept until they expire. Clients do not see those offsets
+    /// meanwhile, because the stored topic id does not match.
     pub(crate) fn delete_offsets_of_deleted_topics(&mut self, cluster: &dyn Cluster) {
         let mut tombstones = Tombstones::default();
         let mut lost = BTreeMap::new();
@@ -182,7 +184,8 @@ impl Coordinator {
         }
     }
 
-    /// Splits deletions that need not be atomic into batches of bounded size.
+    /// Writes the collected tombstones if adding `bytes` would exceed the batch size limit. Used
+    /// for deletions that need not be atomic.
     fn flush_if_full(&mut self, tombstones: &mut Tombstones, bytes: usize) {
         if tombstones.bytes + bytes > self.context.config.write_bytes_max {
             self.write_tombstones(std::mem::take(tombstones), Vec::new());

@@ -10,7 +10,7 @@ use crate::member::Member;
 use crate::reply::{DescribedGroup, DescribedMember, GroupError, ListedGroup, Reply};
 use crate::request::{DescribeGroups, ListGroups};
 
-/// From this version on, an unknown group is an error (KIP-1043).
+/// The first DescribeGroups version in which an unknown group is an error (KIP-1043).
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
 
 impl Coordinator {

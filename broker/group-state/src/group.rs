@@ -85,7 +85,7 @@ pub(crate) struct Group {
     pub(crate) subscribed_topics: Option<BTreeSet<Name>>,
     /// Set while the group waits out the delay of its first rebalance.
     pub(crate) initial_delay: Option<InitialDelay>,
-    /// The assignment of this generation is being written.
+    /// Whether the write of this generation's assignment is in flight.
     pub(crate) is_assigning: bool,
     /// How many members support each protocol.
     protocol_counts: BTreeMap<Name, usize>,
@@ -331,7 +331,8 @@ impl Group {
         }
     }
 
-    /// Stops a group that is being deleted or upgraded. It is resumed if that write fails.
+    /// Stops the timers and fails the waiting requests of a group that is being deleted or
+    /// upgraded. The group is resumed if the deletion or upgrade cannot be written.
     pub(crate) fn suspend(&mut self, context: &mut Context) {
         let is_interrupted = self.joined > 0 || self.state == State::CompletingRebalance;
         self.reject_all_waiting(context, GroupError::RebalanceInProgress);
@@ -398,7 +399,8 @@ impl Group {
 
 #[cfg(test)]
 impl Group {
-    /// Asserts the invariants that hold between steps, for any sequence of requests.
+    /// Asserts the group's invariants, which must hold after every event, for any sequence of
+    /// requests.
     pub(crate) fn check(&self) {
         let members = self.members.values();
         assert_eq!(self.joined, members.clone().filter(|member| member.join.is_some()).count());
@@ -412,8 +414,8 @@ impl Group {
             let holds = match self.state {
                 State::PreparingRebalance => member.sync.is_none(),
                 State::CompletingRebalance => member.join.is_none(),
-                // A stable group can have a waiting JoinGroup: that of a restarted static member,
-                // until its new member id is replicated.
+                // Do not require `member.join` to be `None` here. In a stable group, the JoinGroup
+                // of a restarted static member waits until its new member id is replicated.
                 State::Stable => member.sync.is_none(),
                 State::Empty | State::Dead => false,
             };

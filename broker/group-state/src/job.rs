@@ -1,10 +1,11 @@
-//! Computations that are too slow for the shard's task. The broker runs them on background threads.
+//! Computations that are too slow for the group coordinator's event loop. The broker runs them on
+//! background threads.
 
 use crate::assignor::{Assignor, GroupSpec};
 use crate::pattern::{TopicPattern, TopicSearch};
 use crate::{Name, Partitions, TopicNames};
 
-/// Identifies a background job within a shard, so that a group can recognize a stale result.
+/// Identifies a background job of the group coordinator, so that a group can detect a stale result.
 pub(crate) type JobId = u64;
 
 #[derive(Debug, PartialEq)]

@@ -88,7 +88,7 @@ pub use request::Request;
 /// The id or name of a group, member, topic or protocol. Cheap to clone.
 pub type Name = Arc<str>;
 
-/// The replies, writes and jobs that one step of the coordinator produces.
+/// The replies, writes and background jobs that the group coordinator produces for one event.
 pub type Effects = ::coordinator_state::Effects<Reply, Job>;
 
 /// A topic id and a partition index.
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn partition_for_matches_java_hash_code() {
-        // Computed with "...".hashCode() in Java 17.
+        // The expected values come from `String.hashCode()` in Java 17.
         assert_eq!(partition_for("", 50), 0);
         assert_eq!(partition_for("my-group", 50), 12);
         assert_eq!(partition_for("console-consumer-12345", 50), 6);

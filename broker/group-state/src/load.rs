@@ -1,4 +1,5 @@
-//! Loads a shard by replaying the log of its partition from the start.
+//! Loads the group coordinator's state by replaying its `__consumer_offsets` partition from the
+//! start.
 
 use std::collections::BTreeSet;
 
@@ -48,9 +49,9 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Replays one record of a consumer group. Any record but a tombstone creates the group,
-    /// replacing a classic group with that id, because compaction may have removed the earlier
-    /// records.
+    /// Replays one record of a consumer group. Compaction may have removed the group's earlier
+    /// records, so any record except a tombstone creates the group, and replaces a classic group
+    /// with the same id.
     fn restore_change(&mut self, id: Name, change: Change) {
         if change == Change::GroupEpoch(None) {
             self.consumer_groups.remove(&id);
@@ -70,10 +71,10 @@ impl Coordinator {
     }
 
     /// Starts a full session timeout for every member, and deletes the offsets of topics that were
-    /// deleted while the shard was not loaded.
+    /// deleted before this coordinator was loaded.
     pub(crate) fn finish_loading(&mut self, moment: &Moment<'_>) {
-        // Create an empty group for offsets that have none. This keeps the offsets of a group that
-        // Kafka converted to a type that Janus does not support.
+        // Create an empty group for offsets whose group does not exist. This preserves the offsets
+        // of a group that Kafka converted to a group type that Janus does not support.
         for group_id in self.offsets.group_ids() {
             self.ensure_group(&group_id, None);
         }

@@ -16,8 +16,8 @@ pub(crate) struct Member {
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
-    /// The member has not received its first successful JoinGroup response. It cannot send
-    /// heartbeats yet, and is removed if its JoinGroup waits too long.
+    /// True until the member receives its first successful JoinGroup response. A new member cannot
+    /// send heartbeats yet, and is removed if its JoinGroup waits too long.
     pub(crate) is_new: bool,
     /// The JoinGroup request that waits for the rebalance.
     pub(crate) join: Option<ReplyToken>,

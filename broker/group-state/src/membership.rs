@@ -12,9 +12,11 @@ use crate::reply::{GroupError, JoinReply, LeftMember, Reply, Synced};
 use crate::request::{Heartbeat, Join, LeavingMember, Protocol, Sync};
 use crate::{Name, ReplyToken, records, subscription};
 
-/// From this version on, a new member first receives an id and then joins with it (KIP-394).
+/// The first JoinGroup version in which a new member must obtain a member id and then join again
+/// with it (KIP-394).
 pub(crate) const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
-/// From this version on, the leader can be told to keep the current assignment (KIP-814).
+/// The first JoinGroup version in which the leader can be told to keep the current assignment
+/// (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
 impl Group {
@@ -24,7 +26,8 @@ impl Group {
             context.reply(token, Reply::Join(JoinReply::failed(member_id, error)));
         };
         if !self.has_capacity_for(context, &join.member_id) {
-            // After `group.max.size` was lowered, the members that rejoin last are removed.
+            // The group is full. Remove the joining member if it already belongs to the group,
+            // which can happen after `group.max.size` was lowered.
             self.remove(context, &join.member_id);
             reject(context, Name::default(), GroupError::GroupMaxSizeReached);
             return self.complete_if_all_joined(context);
@@ -46,8 +49,9 @@ impl Group {
         }
     }
 
-    /// Checks `group.max.size`. An existing member is always accepted, except during a rebalance,
-    /// where only the members that have already rejoined count.
+    /// Whether `group.max.size` allows this member to join. Outside a rebalance, an existing member
+    /// is always accepted. During a rebalance, only the members that have already rejoined count
+    /// towards the limit.
     fn has_capacity_for(&self, context: &Context, member_id: &str) -> bool {
         let size_max = context.config.group_max_size;
         match self.state {

@@ -12,7 +12,8 @@ use crate::reply::{FetchedOffset, GroupError, PartitionResult, Reply};
 use crate::request::{CommitOffsets, CommitPartition, FetchOffsets, Request};
 use crate::{Moment, ReplyToken, TopicPartitions, records};
 
-/// From this version on, a commit to an unknown group fails with GROUP_ID_NOT_FOUND.
+/// The first OffsetCommit version in which a commit to an unknown group fails with
+/// GROUP_ID_NOT_FOUND.
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
 
 impl Coordinator {
@@ -135,8 +136,8 @@ impl Coordinator {
             return Ok(());
         }
         if commit.names_no_member() {
-            // Accept a transactional commit without a member id, which TxnOffsetCommit lacks before
-            // version 3.
+            // Accept a transactional commit without a member id, because TxnOffsetCommit has no
+            // such field before version 3.
             return if is_transactional { Ok(()) } else { Err(GroupError::UnknownMemberId) };
         }
         let instance_id = commit.group_instance_id.as_deref();

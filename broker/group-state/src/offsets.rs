@@ -53,7 +53,8 @@ struct OffsetMap<V>(BTreeMap<Name, BTreeMap<Name, Partitions<V>>>);
 /// A group's unreplicated offset commits for one partition, in log order. `None` is a tombstone.
 type Staged = Vec<(WriteId, Option<CommittedOffset>)>;
 
-/// The committed, staged and transactional offsets of all groups of a shard.
+/// The offsets of all groups of one `__consumer_offsets` partition: committed, awaiting replication
+/// (staged), or in an open transaction.
 #[derive(Debug)]
 pub(crate) struct Offsets {
     committed: OffsetMap<CommittedOffset>,
@@ -143,16 +144,17 @@ impl Offsets {
         self.committed.group(group_id)
     }
 
-    /// A group's offset commits for one partition: those pending in open transactions, and the
-    /// latest commit outside an open transaction, replicated or not.
+    /// Returns a group's offset commits for one partition: first those in open transactions, then
+    /// the latest other commit, even if it is not replicated yet.
     pub(crate) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &CommittedOffset> {
         let OffsetKey { group_id, topic, partition } = key;
         let pending = self.pending.get(group_id, topic, *partition).into_iter().flatten();
         pending.filter_map(|it| it.value.as_ref()).chain(self.latest(group_id, topic, *partition))
     }
 
-    /// The sorted keys of a group's offsets, including unreplicated and transactional ones. Keys
-    /// without [`Offsets::values`], such as one whose tombstone is in flight, are omitted.
+    /// The sorted keys of a group's offsets, including unreplicated and transactional ones. A key
+    /// is omitted if [`Offsets::values`] is empty for it, for example because its tombstone is
+    /// being written.
     pub(crate) fn keys_of(&self, group_id: &Name) -> Vec<OffsetKey> {
         let partitions: BTreeSet<(&Name, i32)> =
             (self.committed.group(group_id).map(|it| (it.0, it.1)))
@@ -167,7 +169,8 @@ impl Offsets {
         keys.filter(|key| self.values(key).next().is_some()).collect()
     }
 
-    /// The groups that have committed, staged or pending offsets.
+    /// The ids of the groups that have any offset: committed, awaiting replication, or in an open
+    /// transaction.
     pub(crate) fn group_ids(&self) -> BTreeSet<Name> {
         self.committed
             .0

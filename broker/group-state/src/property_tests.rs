@@ -1,9 +1,11 @@
-//! Properties of a shard under random requests, failures and restarts.
+//! Property tests of the group coordinator under random requests, failures and restarts.
 //!
-//! After every event: every token gets one reply, no reply reports data that is not in the log, the
-//! JoinGroup responses of one rebalance have the same generation, every wait has a timer, and no
-//! offset of a deleted topic is visible in a recreated topic. If no write is lost, a shard loaded
-//! from the log equals the shard that wrote it.
+//! These invariants are checked after every event:
+//! - Every request gets one reply, and no reply reports data that is not in the log.
+//! - The JoinGroup responses of one rebalance have the same generation.
+//! - Every waiting request has a timer.
+//! - No offset of a deleted topic is visible in a recreated topic.
+//! - If no write is lost, replaying the log rebuilds the state of the coordinator that wrote it.
 
 mod world;
 
@@ -15,7 +17,8 @@ use proptest::sample::select;
 use crate::WriteError;
 use world::World;
 
-/// A random test event. `World` maps the numbers to groups, partitions and known members.
+/// A random test event. Its numeric fields select a group, a partition or an existing member of the
+/// test environment (`World`).
 #[derive(Clone, Debug)]
 enum Event {
     JoinNew {
@@ -49,8 +52,8 @@ enum Event {
     DeleteGroups {
         group: u8,
     },
-    /// The topic is deleted and recreated with a new id. A shard that is not notified detects this
-    /// on its next load.
+    /// Deletes the topic and recreates it with a new id. If `is_notified` is false, the coordinator
+    /// detects the change only when it is next loaded.
     TopicReplaced {
         is_notified: bool,
     },
@@ -69,7 +72,7 @@ enum Event {
     },
 }
 
-/// A request that a known member sends.
+/// The kind of request that an existing group member sends.
 #[derive(Clone, Debug)]
 enum Action {
     Rejoin { protocols: u8 },

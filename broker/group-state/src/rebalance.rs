@@ -11,8 +11,8 @@ use crate::reply::{GroupError, JoinReply, Joined, JoinedMember, Reply, Synced};
 use crate::timers::Timer;
 use crate::{Name, records, subscription};
 
-/// The minimum delay before a rebalance that no member joined is checked again. Clients can set a
-/// rebalance timeout of zero.
+/// The minimum delay before retrying a rebalance that no member has joined. A minimum is needed
+/// because clients can set a rebalance timeout of zero.
 const POSTPONED_REBALANCE_MS: i64 = 100;
 
 impl Group {
@@ -91,8 +91,8 @@ impl Group {
             self.remove(context, &member_id);
         }
         if !self.members.is_empty() && !self.elect_leader() {
-            // Only static members remain, and none has rejoined. They stay in the group until their
-            // sessions expire.
+            // Postpone the rebalance, because only static members remain and none has rejoined.
+            // Static members stay in the group until their sessions expire.
             warn!(group = &*self.id, "no member rejoined; postponing the rebalance");
             let timeout_ms = self.rebalance_timeout_ms().max(POSTPONED_REBALANCE_MS);
             return context.schedule(Timer::Join { group_id: self.id.clone() }, timeout_ms);
@@ -202,8 +202,8 @@ impl Group {
         generation_id: i32,
         result: Result<BTreeMap<Name, Bytes>, GroupError>,
     ) {
-        // If another rebalance has started meanwhile, it has already failed the waiting SyncGroup
-        // requests.
+        // Ignore the result if another rebalance has started meanwhile. That rebalance has already
+        // failed the waiting SyncGroup requests.
         if self.state != State::CompletingRebalance || self.generation_id != generation_id {
             return;
         }
@@ -224,7 +224,8 @@ impl Group {
         }
     }
 
-    /// Called when the write of a static member's replacement is replicated or has failed.
+    /// Called when the write that stores a restarted static member's new member id is replicated or
+    /// has failed.
     pub(crate) fn replaced(
         &mut self,
         context: &mut Context,
@@ -234,8 +235,8 @@ impl Group {
         let Replacement { generation_id, member_id, token, predecessor, .. } = replacement;
         let waits = self.members.get(&member_id).is_some_and(|it| it.join == Some(token));
         if self.state != State::Stable || self.generation_id != generation_id || !waits {
-            // Do not respond here: a rebalance has started meanwhile, and it responds to this
-            // JoinGroup or already has.
+            // A rebalance has started since the write began. Do not respond here, because the
+            // rebalance sends the member's JoinGroup response.
             return;
         }
         self.take_join(&member_id);

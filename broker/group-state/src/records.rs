@@ -20,9 +20,9 @@ use crate::{Name, Record};
 const OFFSET_VALUE_VERSION: i16 = 4;
 const EXPIRING_OFFSET_VALUE_VERSION: i16 = 1;
 const GROUP_VALUE_VERSION: i16 = 3;
-/// Up to this size in bytes, a decoded record can always be encoded again. In a larger one a string
-/// can outgrow its length limit, because decoding replaces each invalid UTF-8 byte with three
-/// bytes.
+/// The record size in bytes up to which a decoded record can always be re-encoded. In a larger
+/// record a string can outgrow its length limit, because decoding replaces each invalid UTF-8 byte
+/// with three bytes.
 const ALWAYS_WRITABLE_BYTES: usize = i16::MAX as usize / 3;
 
 /// Why a record cannot be replayed: it is corrupt, or a newer version wrote it.
@@ -135,7 +135,8 @@ pub(crate) fn group_tombstone(group_id: &Name) -> Record {
     Record { key: group_key(group_id), value: None }
 }
 
-/// Reads a record; `None` unless it is an offset or a classic group.
+/// Decodes a `__consumer_offsets` record. Returns `None` unless it belongs to an offset commit or a
+/// classic group.
 pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Entry>, RecordError> {
     match read_key(key)? {
         OffsetsKey::OffsetCommit(key) => {

@@ -1,4 +1,4 @@
-//! The replies of a shard, and their errors.
+//! The group coordinator's replies and errors.
 
 use bytes::Bytes;
 use coordinator_state::Rejection;
@@ -29,7 +29,7 @@ pub enum Reply {
     DeleteGroups(Vec<(Name, Result<(), GroupError>)>),
     /// The description of each requested group.
     DescribeGroups(Vec<(Name, Result<DescribedGroup, GroupError>)>),
-    /// The groups of this shard that match the filters.
+    /// The groups of this `__consumer_offsets` partition that match the ListGroups filters.
     ListGroups(Result<Vec<ListedGroup>, GroupError>),
     ConsumerHeartbeat(Result<MemberStatus, GroupError>),
     DescribeConsumerGroups(
@@ -44,7 +44,8 @@ pub struct MemberStatus {
     pub member_id: Name,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
-    /// The partitions that the member may consume; `None` if it already knows them.
+    /// The partitions that the member may consume; `None` if the assignment does not need to be
+    /// sent again.
     pub assignment: Option<Partitions>,
 }
 
@@ -60,7 +61,7 @@ pub struct JoinReply {
 /// The contents of a successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Joined {
-    /// Incremented by every completed rebalance.
+    /// The group's generation id, which every completed rebalance increments.
     pub generation_id: i32,
     /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Name>,
@@ -70,7 +71,8 @@ pub struct Joined {
     pub leader: Name,
     /// Tells the leader to keep the current assignment instead of computing one (KIP-814).
     pub skip_assignment: bool,
-    /// All members in the leader's response; empty for the other members.
+    /// The group's members. Filled only in the response to the group leader; empty for other
+    /// members.
     pub members: Vec<JoinedMember>,
 }
 
@@ -177,7 +179,7 @@ pub struct ListedGroup {
 /// describe how a client should react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// The shard is replaying its log. The client should retry.
+    /// The coordinator is still replaying its log. The client should retry.
     #[error("the coordinator is loading the group: retry")]
     CoordinatorLoadInProgress,
     /// A write was not replicated in time, or too many are in flight. The client should retry.
@@ -210,7 +212,8 @@ pub enum GroupError {
     /// Fatal: another member has taken over this instance id.
     #[error("another member took over this group instance id")]
     FencedInstanceId,
-    /// Fatal: the group has too many members, or the shard has too many groups.
+    /// Fatal: the group has too many members, or its `__consumer_offsets` partition has too many
+    /// groups.
     #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
     /// The group does not exist.

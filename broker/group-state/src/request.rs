@@ -1,4 +1,5 @@
-//! The requests that a shard serves. `wire` builds them from the messages of the Kafka protocol.
+//! The requests that the group coordinator serves. The `wire` module builds them from Kafka
+//! protocol messages.
 
 use bytes::Bytes;
 use coordinator_state::{Batch, Marker};
@@ -15,7 +16,8 @@ pub const LEAVE_EPOCH: i32 = -1;
 /// The member epoch with which a static member leaves and keeps its partitions reserved.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// A request to one shard: every group it names belongs to that shard.
+/// A request to the group coordinator. All groups that it names belong to the same partition of
+/// `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
     /// JoinGroup; the reply waits until the join phase of the rebalance completes.
@@ -33,22 +35,24 @@ pub enum Request {
     FetchOffsets(FetchOffsets),
     /// OffsetDelete; the reply waits until the tombstones are replicated.
     DeleteOffsets(DeleteOffsets),
-    /// DeleteGroups, for the groups of this shard; the reply waits until the tombstones are
-    /// replicated.
+    /// DeleteGroups, for the groups of one `__consumer_offsets` partition; the reply waits until
+    /// the tombstones are replicated.
     DeleteGroups(Vec<Name>),
-    /// DescribeGroups, for the groups of this shard; the reply is immediate.
+    /// DescribeGroups, for the groups of one `__consumer_offsets` partition; the reply is
+    /// immediate.
     DescribeGroups(DescribeGroups),
-    /// ListGroups; the reply is immediate, and lists the groups of this shard.
+    /// ListGroups, for the groups of one `__consumer_offsets` partition; the reply is immediate.
     ListGroups(ListGroups),
     /// ConsumerGroupHeartbeat; the reply waits until the group's changes are replicated.
     ConsumerHeartbeat(ConsumerHeartbeat),
-    /// ConsumerGroupDescribe, for the groups of this shard.
+    /// ConsumerGroupDescribe, for the groups of one `__consumer_offsets` partition.
     DescribeConsumerGroups(Vec<Name>),
     /// Ends a transaction; the reply waits until the marker is replicated.
     WriteMarker(Marker),
 }
 
-/// A heartbeat of the consumer protocol. `None` means unchanged since the member's last heartbeat.
+/// A ConsumerGroupHeartbeat request. A field that is `None` is unchanged since the member's last
+/// heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerHeartbeat {
     pub group_id: Name,
@@ -114,7 +118,8 @@ impl Join {
         format!("{prefix}-{}", self.new_member_uuid).into()
     }
 
-    /// Validates this JoinGroup as that of the first member of an empty classic group.
+    /// Validates this JoinGroup request for the case that its sender is the first member of an
+    /// empty classic group.
     pub(crate) fn check_first_member(&self) -> Result<(), GroupError> {
         if !self.member_id.is_empty() {
             Err(GroupError::UnknownMemberId)
@@ -278,10 +283,10 @@ pub struct ListGroups {
 impl Request {
     /// Builds the reply that rejects this request with `error`.
     ///
-    /// The broker also uses it while the shard is loading
+    /// The broker also calls this while the coordinator is loading
     /// ([`GroupError::CoordinatorLoadInProgress`]) or is on another broker
-    /// ([`GroupError::NotCoordinator`]). A classic heartbeat succeeds during a load, because a
-    /// member must not lose its session when its coordinator moves.
+    /// ([`GroupError::NotCoordinator`]). As an exception, a classic Heartbeat succeeds during a
+    /// load, because a member must not lose its session when its coordinator moves.
     pub fn reject(&self, error: GroupError) -> Reply {
         match self {
             Self::Join(join) => Reply::Join(JoinReply::failed(join.member_id.clone(), error)),
@@ -352,8 +357,9 @@ impl Request {
             | Self::DeleteOffsets(_)
             | Self::WriteMarker(_)
             | Self::DeleteGroups(_) => true,
-            // Count a heartbeat as a write only if it joins the group. Existing members must keep
-            // their sessions, and their group has at most one write in flight anyway.
+            // Count a heartbeat against the limit on writes in flight only if it joins the group.
+            // Existing members must be able to renew their sessions, and a consumer group has at
+            // most one write in flight anyway.
             Self::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch == JOIN_EPOCH,
             // LeaveGroup frees resources, so exempt it from the limit on writes in flight.
             Self::Leave(_)

@@ -1,4 +1,5 @@
-//! The timers of a shard. They are totally ordered, so the same inputs fire them in the same order.
+//! The group coordinator's timers. They are totally ordered, so that they fire in a deterministic
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 

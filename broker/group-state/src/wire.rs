@@ -1,4 +1,5 @@
-//! Converts Kafka protocol messages to shard requests, and shard replies to Kafka responses.
+//! Converts Kafka protocol messages to group coordinator requests, and the coordinator's replies to
+//! Kafka responses.
 
 mod consumer;
 mod offsets;
@@ -265,12 +266,14 @@ pub fn described_group(
     response
 }
 
-/// The group ids of a DescribeGroups request, which the broker routes to their shards.
+/// The group ids of a DescribeGroups request. The broker routes each one to the coordinator of its
+/// `__consumer_offsets` partition.
 pub fn described_group_ids(request: &DescribeGroupsRequest) -> Vec<Name> {
     request.groups.iter().map(name).collect()
 }
 
-/// Converts a ListGroups request, which is sent to every shard.
+/// Converts a ListGroups request. The broker sends the result to the coordinator of every
+/// `__consumer_offsets` partition that it leads.
 pub fn list_groups(request: &ListGroupsRequest) -> ListGroups {
     ListGroups {
         states: request.states_filter.iter().map(name).collect(),
@@ -278,7 +281,7 @@ pub fn list_groups(request: &ListGroupsRequest) -> ListGroups {
     }
 }
 
-/// Builds the ListGroups response from the groups of all shards of this broker.
+/// Builds the ListGroups response from all groups that this broker coordinates.
 pub fn list_groups_response(groups: &[ListedGroup]) -> ListGroupsResponse {
     let groups = groups.iter().map(|group| WireListedGroup {
         group_id: string(&group.group_id),
@@ -291,7 +294,7 @@ pub fn list_groups_response(groups: &[ListedGroup]) -> ListGroupsResponse {
 
 /// Returns a group's error message for a response. Keep the wording, because tools match on it.
 fn error_message(group_id: &Name, error: GroupError) -> Str {
-    // Truncate the id, which alone can reach the protocol's maximum string length.
+    // Truncate the group id, so that the message stays within the protocol's maximum string length.
     let group_id = &group_id[..group_id.floor_char_boundary(1_000)];
     Str::from(match error {
         GroupError::GroupIdNotFound => format!("Group {group_id} not found."),

@@ -30,12 +30,13 @@ use uuid::Uuid;
 test_each_file::test_each_path! { in "broker/group-state/tests/scripts" => run_script }
 
 fn run_script(path: &Path) {
-    // Use a relative path: the macro's absolute one is wrong if another checkout built this test.
+    // Use a relative path. The absolute path that the test macro embeds is wrong if the test binary
+    // was built in another checkout.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut ScriptRunner::new(), path).unwrap();
 }
 
-/// A shard with its log and its clock.
+/// Runs a script's commands against a group coordinator with a simulated log and clock.
 struct ScriptRunner {
     config: Config,
     coordinator: Option<Coordinator>,
@@ -175,8 +176,8 @@ impl ScriptRunner {
                 self.wall_offset_ms += args.next()?.parse::<i64>()?;
                 Ok(String::new())
             }
-            // `topic NAME id=ID` sets a topic's id, and `topic NAME` deletes the topic. The shard
-            // is not notified.
+            // `topic NAME id=ID` sets a topic's id, and `topic NAME` deletes the topic. The
+            // coordinator is not notified of either change.
             "topic" => {
                 let topic_id = args.take("id").map(|it| it.parse()).transpose()?.map(id);
                 self.topics.insert(args.next()?, topic_id);
@@ -299,7 +300,8 @@ impl ScriptRunner {
         Ok(request)
     }
 
-    /// `join GROUP CLIENT [id=MEMBER] ...`; protocols are `name@topic.topic/name@...`.
+    /// Parses the script command `join GROUP CLIENT [id=MEMBER] ...`. Protocols are written as
+    /// `name@topic.topic/name@...`.
     fn join(&mut self, args: &mut Args) -> Result<Request> {
         self.joins += 1;
         let group_id = args.next()?.into();
@@ -386,7 +388,8 @@ impl ScriptRunner {
         self.show(effects)
     }
 
-    /// Formats the effects, and completes their writes unless writes are held.
+    /// Formats the coordinator's replies and writes as script output. Also completes the writes,
+    /// unless the script's `hold` command delays them.
     fn show(&mut self, effects: Effects) -> Result<String> {
         let mut output = String::new();
         for (token, reply) in &effects.replies {
@@ -407,7 +410,7 @@ impl ScriptRunner {
     }
 }
 
-/// `commit GROUP TOPIC/PARTITION=OFFSET ... [member=] [generation=] ...`
+/// Parses the script command `commit GROUP TOPIC/PARTITION=OFFSET ... [member=] [generation=] ...`.
 fn commit(args: &mut Args) -> Result<Request> {
     let group_id = args.next()?.into();
     let member_id = lengthen(&args.take("member").unwrap_or_default()).into();
@@ -484,7 +487,8 @@ fn id(number: u128) -> Uuid {
     Uuid::from_u128(number)
 }
 
-/// `a-1` becomes `a-00000000-0000-0000-0000-000000000001`.
+/// Expands a script's abbreviated member id: `a-1` becomes
+/// `a-00000000-0000-0000-0000-000000000001`.
 fn lengthen(id: &str) -> String {
     match id.rsplit_once('-') {
         Some((client, number)) => match number.parse() {

@@ -1,4 +1,4 @@
-//! Requests and responses of every version that is served, through `group_state::wire`.
+//! Tests the conversions in `group_state::wire` for every supported request and response version.
 
 use std::collections::BTreeSet;
 
@@ -134,8 +134,8 @@ fn syncs_heartbeats_and_leaves_of_all_versions() {
         };
         let response = round_trip(&wire::leave_response(&Ok(vec![left]), version), version);
         let fenced = ErrorCode::FencedInstanceId as i16;
-        // Up to version 2 the member's error is at the top level. Later versions have one per
-        // member.
+        // Up to LeaveGroup version 2, the member's error is at the top level of the response. Later
+        // versions have one error per member.
         match version {
             ..=2 => assert_eq!(response.error_code, fenced),
             _ => assert_eq!((response.error_code, response.members[0].error_code), (0, fenced)),

@@ -1,8 +1,9 @@
-//! Checksums of the transaction indexes, whose format has none. A wrong or missing entry would show
-//! aborted records to consumers.
+//! Checksums of the transaction indexes (`.txnindex`), because Kafka's index format has none. A
+//! wrong or missing index entry would expose aborted records to consumers.
 //!
-//! A mismatch only causes a rebuild of that index from the batches. So the file may be outdated, as
-//! after a power loss or a run of an older release, and it is never synced.
+//! The checksum file is never synced. It may be outdated after a power loss or after running an
+//! older release. That is harmless, because a mismatch only causes the index to be rebuilt from the
+//! batches.
 
 use std::path::Path;
 

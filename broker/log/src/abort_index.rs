@@ -1,8 +1,9 @@
-//! The aborted transactions whose markers are in one segment: Kafka's `.txnindex`.
+//! The transaction index of a segment (Kafka's `.txnindex`): the aborted transactions whose markers
+//! are in that segment.
 //!
-//! The newest entries are in memory, so that reads at the end of the log need no disk access. For
-//! older entries, memory holds one summary per block, which tells a lookup whether to read the
-//! block and whether it has changed on disk.
+//! The newest entries are cached in memory, so that reads at the end of the log need no disk
+//! access. For older entries, memory holds only the offset range and checksum of each block of the
+//! file. A lookup uses them to skip irrelevant blocks and to detect corruption.
 
 use std::ops::Range;
 
@@ -22,8 +23,8 @@ pub struct AbortedTransaction {
     pub first_offset: i64,
     /// The offset of the transaction's abort marker.
     pub last_offset: i64,
-    /// Every transaction that started below this offset was complete once the marker was written.
-    /// Only Kafka reads this field.
+    /// The last stable offset after the abort marker was written. Only Apache Kafka reads this
+    /// field.
     pub last_stable_offset: i64,
 }
 
@@ -56,7 +57,8 @@ impl Block {
     }
 }
 
-/// A segment's aborted transactions, ordered by marker offset: first `blocks`, then `recent`.
+/// A segment's aborted transactions, ordered by marker offset. Older entries stay in the index file
+/// and are summarized in `blocks`; the newest are cached in `recent`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AbortIndex {
     blocks: Vec<Block>,
@@ -66,7 +68,8 @@ pub(crate) struct AbortIndex {
 }
 
 impl AbortIndex {
-    /// Reads the index of the segment with these offsets. `None` if it is corrupt.
+    /// Reads the transaction index of the segment that spans `offsets`. Returns `None` if the index
+    /// is corrupt.
     pub(crate) fn load(
         file: &DiskFile,
         mut offsets: Range<i64>,
@@ -147,7 +150,8 @@ impl AbortIndex {
         self.block_bytes() + (self.written * ENTRY_BYTES) as u64
     }
 
-    /// Durably removes the entries of markers from `offset` on, and returns what remains.
+    /// Durably removes the entries whose abort markers are at or above `offset`, and returns the
+    /// remaining index.
     pub(crate) fn truncated(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
         let index = self.below(file, offset)?;
         file.truncate(index.file_bytes())?;

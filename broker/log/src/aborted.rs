@@ -1,8 +1,8 @@
 //! Finds the aborted transactions that overlap a range of offsets.
 //!
-//! An abort is indexed in the segment of its marker, which may come many segments after the
-//! records. A lookup is planned together with its read under the partition's lock, so that a
-//! compaction cannot complete between the two.
+//! An aborted transaction is indexed in the segment that holds its marker, which may be many
+//! segments after its records. The lookup and the read of those records are prepared in one step
+//! under the partition's lock, so that a compaction cannot complete between them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -48,8 +48,8 @@ impl AbortLookup {
 }
 
 impl Log {
-    /// Plans the lookup of the aborted transactions that overlap `read`, which starts at offset
-    /// `from`.
+    /// Prepares the lookup of the aborted transactions that overlap `read`, which starts at offset
+    /// `from`. The lookup can then run without the partition's lock.
     pub fn plan_abort_lookup(&self, from: i64, read: &Read) -> Result<AbortLookup, StorageError> {
         let end_offset = match read {
             Read::Tail(chunks)

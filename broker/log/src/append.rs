@@ -28,7 +28,8 @@ pub struct Appended {
     pub log_append_time_ms: i64,
     pub bytes: usize,
     pub records: u64,
-    /// An idempotent producer sent this batch before: nothing was appended.
+    /// Whether the batch is an idempotent producer's retry of an earlier batch. If so, nothing was
+    /// appended.
     pub duplicate: bool,
 }
 
@@ -40,8 +41,8 @@ enum Origin {
 }
 
 /// How long after its creation a log requires unknown idempotent producers to start at sequence 0.
-/// This is the time allowed for a producer's first batch to arrive. Later, any first sequence is
-/// accepted, because producers of a deleted and recreated topic continue their sequences.
+/// This is the time allowed for a producer's first batch to arrive. Afterwards any first sequence
+/// is accepted, because producers continue their sequences when a topic is deleted and recreated.
 const FIRST_BATCH_MS: i64 = 2_000;
 /// A follower copies record sets below this size out of the fetch response buffer.
 const DETACHED_BYTES_MAX: usize = 16 * 1024;
@@ -96,9 +97,10 @@ impl Log {
                 return Err(ProducerError::Unverified { producer_id }.into());
             }
         }
-        // In a new log, producers must start at sequence 0: their first batch may have been
-        // rejected because this broker did not know the partition yet (KAFKA-15591). This applies
-        // only in leader epoch 0, as a new replica of an old partition may not know all producers.
+        // Require producers to start at sequence 0 in a newly created log. Their first batch may
+        // have been rejected before this broker learned of the partition (KAFKA-15591). Apply the
+        // rule only in leader epoch 0, because a new replica of an old partition may lack the state
+        // of some producers.
         let is_new = || {
             let age_ms = self.home.monotonic_ms().saturating_sub(self.created_ms);
             leader_epoch == 0 && age_ms < FIRST_BATCH_MS
@@ -114,7 +116,7 @@ impl Log {
         Ok(appended)
     }
 
-    /// Completes a truncation that failed before the producer state was rebuilt.
+    /// Rebuilds the producer state before an append, if a failed truncation left that state stale.
     pub(crate) fn prepare_append(&mut self) -> Result<(), AppendError> {
         if self.producers_are_stale { self.reload_producers().map_err(storage) } else { Ok(()) }
     }
@@ -137,8 +139,8 @@ impl Log {
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
         self.prepare_append()?;
-        // This replica follows now. Drop its pending transaction verifications, because the new
-        // leader may have ended those transactions.
+        // Drop the pending transaction verifications (KIP-890) from this replica's time as leader,
+        // because the new leader may have ended those transactions.
         self.verifications.clear();
         let mut checked: Batches = Vec::new();
         let mut next_offset = self.log_end_offset;
@@ -316,8 +318,9 @@ impl Log {
         let due = active.is_full(&self.config, len, last.last_offset())
             || active.size > 0
                 && active.age_ms(max_timestamp, now_ms) > self.segment_ms(active.base_offset);
-        // Even if there is an offset gap before the first batch, start the new segment at the log
-        // end offset, so that recovery can detect when the previous segment has lost its tail.
+        // Start the new segment at the log end offset, even if the first batch starts at a higher
+        // offset. With no gaps between segments, recovery can detect a segment that has lost its
+        // last batches.
         let base_offset = match last.last_offset() - self.log_end_offset <= i64::from(i32::MAX) {
             true => self.log_end_offset,
             false => first.base_offset,
@@ -368,8 +371,9 @@ impl Log {
 
 /// Returns the record set as a mutable buffer, copying it only if it is shared.
 ///
-/// The buffer stays in the tail cache, which accounts only for its length. It must therefore not
-/// retain a much larger allocation, such as a 1 MiB request that contains one small batch.
+/// The buffer is kept in the cache of recently appended batches (the tail cache), which counts only
+/// the buffer's length. The buffer must therefore not retain a much larger allocation, such as a 1
+/// MiB request that contains one small batch.
 fn own(record_set: Bytes) -> BytesMut {
     let mut bytes = BytesMut::from(record_set);
     // Copy the batch if much of its allocation is unused, which is when `try_reclaim` succeeds.
@@ -379,8 +383,9 @@ fn own(record_set: Bytes) -> BytesMut {
     }
 }
 
-/// Copies a small fetched record set so that it does not retain the whole response buffer. A large
-/// one makes up most of that buffer and is kept as is, since followers do not modify batches.
+/// Copies a small fetched record set, so that it does not keep the whole fetch response buffer in
+/// memory. A large record set is not copied: it makes up most of that buffer, and followers do not
+/// modify batches.
 fn detach(record_set: Bytes) -> Bytes {
     match record_set.len() < DETACHED_BYTES_MAX {
         true => Bytes::copy_from_slice(&record_set),

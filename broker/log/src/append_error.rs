@@ -48,7 +48,8 @@ pub enum AppendError {
     /// `UNSUPPORTED_COMPRESSION_TYPE`: the batch's codec is not supported.
     #[error("{0}")]
     UnsupportedCompressionType(BatchError),
-    /// A leader's batches do not continue this follower's log: fetch again from the log end.
+    /// The batches fetched from the leader do not continue this follower's log. The follower must
+    /// fetch again from its log end offset.
     #[error("batches from offset {first} do not continue the log at {log_end_offset}")]
     OffsetsOutOfOrder { first: i64, log_end_offset: i64 },
     /// `INVALID_TXN_STATE`: the batch does not match the state of its producer's transaction.

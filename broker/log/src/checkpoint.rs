@@ -124,8 +124,9 @@ pub fn mark_clean_shutdown(log_directory: &Path, broker_epoch: i64) -> Result<()
     disk::sync_directory(log_directory)
 }
 
-/// The broker epoch in the clean shutdown file (-1 if Kafka wrote none), or `None` without that
-/// file. The file stays until [`clear_clean_shutdown`], which must precede the first append.
+/// Reads the broker epoch from the clean shutdown file. Returns -1 if the file has no epoch, as
+/// Kafka may write it, and `None` if there is no file. The caller must remove the file with
+/// [`clear_clean_shutdown`] before the first append.
 pub fn clean_shutdown(log_directory: &Path) -> Result<Option<i64>, StorageError> {
     let Some(bytes) = disk::read_small(&log_directory.join(CLEAN_SHUTDOWN))? else {
         return Ok(None);

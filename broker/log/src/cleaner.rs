@@ -77,12 +77,13 @@ impl Cleanable {
     }
 }
 
-/// Why a cleaning stopped. The segments that it has replaced stay replaced.
+/// Why a run of the log cleaner stopped early. Segments that the run has already replaced are not
+/// rolled back.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     #[error("compaction was cancelled")]
     Cancelled,
-    /// The log changed during the cleaning, which must be planned again.
+    /// The log changed while the cleaner was running, so the run must be planned again.
     #[error("the log was truncated or replaced during compaction")]
     Superseded,
     #[error(transparent)]
@@ -127,11 +128,13 @@ struct Source {
     size: u32,
     index_bytes: usize,
     modified_ms: i64,
-    /// Whether the segment's last batch must end exactly at `end_offset`.
+    /// Whether the segment's last batch must end exactly at `end_offset`, so that a gap there means
+    /// lost records.
     is_contiguous: bool,
 }
 
-/// A producer whose state has not expired.
+/// A producer whose state has not expired, so that the cleaner must keep the header of its last
+/// batch.
 #[derive(Debug)]
 struct ActiveProducer {
     epoch: i16,
@@ -139,7 +142,8 @@ struct ActiveProducer {
     last_offset: Option<i64>,
 }
 
-/// A planned cleaning. Execute it without the partition's lock.
+/// The input of one log cleaner run, collected under the partition's lock. Execute it without that
+/// lock.
 #[derive(Debug)]
 pub struct CleanPlan {
     home: Home,
@@ -228,7 +232,8 @@ impl Log {
         Ok(now_ms.saturating_sub(first_ms) > self.config.max_compaction_lag_ms)
     }
 
-    /// Plans the cleaning of the given range.
+    /// Selects the segments and collects the producer state for a cleaner run over the `cleanable`
+    /// range.
     pub fn plan_cleaning(&self, cleanable: Cleanable) -> Result<CleanPlan, StorageError> {
         let mut sources = VecDeque::new();
         for (index, pair) in self.segments.windows(2).enumerate() {
@@ -329,8 +334,8 @@ impl Log {
 }
 
 impl CleanPlan {
-    /// Keeps the tombstones and transaction markers that another replica may still need, given that
-    /// it has compacted its log only up to `offset`.
+    /// Makes the cleaner keep the tombstones and transaction markers that another replica may still
+    /// need. `offset` is how far that replica has compacted its log.
     pub fn with_removal_bound(self, offset: i64) -> Self {
         Self { removal_bound: offset, ..self }
     }

@@ -14,7 +14,7 @@ const COMPACTED: &str = "janus-compacted-offset";
 const COPIED_GAPS: &str = "janus-copied-gaps";
 
 /// How far a log was compacted, and how far its tombstones were removed. Replicas compare these
-/// offsets to decide whether one may take records from the other.
+/// offsets to decide whether one of them can safely copy records from another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionOffsets {
     /// The offset up to which the log is compacted. No record below it is aborted, or superseded by
@@ -25,8 +25,9 @@ pub struct CompactionOffsets {
 }
 
 impl CompactionOffsets {
-    /// The worst case, for batches whose compaction is unknown: any tombstone may be missing.
-    /// A repair uses such a batch only if it matches what is left of a corrupt one.
+    /// The worst-case offsets, for batches from a log whose compaction progress is unknown: any
+    /// tombstone may have been removed. Such a batch can repair a corrupt batch only if it matches
+    /// the remaining bytes of that batch.
     pub const UNKNOWN: Self = Self { compacted: 0, purged: i64::MAX };
 
     /// Reads the compaction offsets from the directory of a log that is not open.
@@ -45,18 +46,21 @@ impl CompactionOffsets {
 #[derive(Debug, Default)]
 pub(crate) struct CompactionState {
     offsets: CompactionOffsets,
-    /// A segment that starts at or above this offset ends exactly where the next one starts. Other
-    /// segments may have been cleaned by a program that leaves gaps there.
+    /// The offset from which segments have no gaps: each one ends exactly where the next starts.
+    /// Earlier segments may have been compacted by Kafka or an older release, which can leave such
+    /// gaps.
     contiguous_from: Option<i64>,
-    /// How far Kafka or an older release has compacted the log. Set by `load`, taken by `adopt`.
+    /// The offset up to which Kafka or an older release has compacted the log. `load` sets it, and
+    /// `adopt` consumes it.
     foreign_cleaned: Option<i64>,
-    /// The log has gaps that another replica's compaction left, whatever its cleanup policy is now.
+    /// Whether the log has offset gaps that were replicated from a compacted replica. Independent
+    /// of the current `cleanup.policy`.
     has_copied_gaps: bool,
 }
 
 impl CompactionState {
-    /// Loads the state of a log. Also returns the offset at which its dirty section starts, given
-    /// the one in the cleaner's checkpoint.
+    /// Loads a log's compaction state. Also returns the first dirty offset, which is derived from
+    /// `checkpointed`, the log's entry in the cleaner checkpoint.
     pub(crate) fn load(
         directory: &Path,
         listing: &Listing,
@@ -75,9 +79,9 @@ impl CompactionState {
         let Some(checkpointed) = checkpointed.filter(|it| *it > state.offsets.compacted) else {
             return Ok((state, checkpointed));
         };
-        // The cleaner checkpoint is ahead of the log's own compacted offset. Check whether Kafka or
-        // an older release has compacted the log. If not, a repair has lowered the log's own
-        // offset.
+        // The cleaner checkpoint is ahead of the offset in `janus-compacted-offset`. If one of
+        // Janus's own state files is missing, Kafka or an older release has compacted the log.
+        // Otherwise a repair of corrupt batches has lowered the offset in that file.
         if state.contiguous_from.is_none() || !listing.has(COMPACTED) {
             state.foreign_cleaned = Some(checkpointed);
         }
@@ -161,9 +165,9 @@ impl CompactionState {
         Ok(())
     }
 
-    /// Persists the offset up to which this log is compacted. It must survive a crash: other
-    /// replicas remove tombstones below this offset, and could then no longer repair a log that
-    /// appears to be less compacted.
+    /// Durably stores the offset up to which this log is compacted. The value must survive a crash,
+    /// because other replicas remove tombstones below it. If this log then appeared less compacted,
+    /// their batches could no longer be used to repair it.
     pub(crate) fn set_compacted(
         &mut self,
         directory: &Path,

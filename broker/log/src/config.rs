@@ -16,16 +16,16 @@ pub struct LogConfig {
     pub segment_index_bytes: u32,
     /// Bytes of log between two index entries.
     pub index_interval_bytes: u32,
-    /// Age at which a segment is removed; -1: never.
+    /// `retention.ms`: the age at which a segment is deleted, or -1 for no limit.
     pub retention_ms: i64,
     /// Size of the log beyond which the oldest segments are removed; -1: no limit.
     pub retention_bytes: i64,
     /// The largest batch that a producer may send. The limit on the decompressed size of a batch is
     /// a multiple of it.
     pub max_message_bytes: u32,
-    /// `cleanup.policy` contains `delete`.
+    /// Whether `cleanup.policy` contains `delete`.
     pub delete: bool,
-    /// `cleanup.policy` contains `compact`.
+    /// Whether `cleanup.policy` contains `compact`.
     pub compact: bool,
     /// How long a compacted topic keeps tombstones.
     pub delete_retention_ms: i64,
@@ -41,9 +41,9 @@ pub struct LogConfig {
     /// `i64::MAX`: never.
     pub flush_ms: i64,
     pub timestamp_type: TimestampType,
-    /// How far a record's timestamp may lie before the broker's clock.
+    /// How far in the past a record's timestamp may be, relative to the broker's clock.
     pub timestamp_before_max_ms: i64,
-    /// How far a record's timestamp may lie after the broker's clock.
+    /// How far in the future a record's timestamp may be, relative to the broker's clock.
     pub timestamp_after_max_ms: i64,
     /// `compression.type`; `None` keeps the producer's codec.
     pub compression: Option<Codec>,

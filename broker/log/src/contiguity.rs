@@ -19,7 +19,7 @@ pub(crate) fn parse_marker(name: &str) -> Option<i64> {
     name.strip_prefix(CONTIGUOUS_FROM)?.strip_suffix(CONTIGUOUS_SUFFIX)?.parse().ok()
 }
 
-/// Whether a file name is that of a deleted file that has yet to be unlinked.
+/// Whether the file name marks a file that was deleted from the log but is not yet unlinked.
 pub(crate) fn is_deleted(name: &str) -> bool {
     name.ends_with(".deleted") && parse_marker(name).is_none()
 }

@@ -23,8 +23,8 @@ pub(crate) const HOLD: &str = "janus-hold";
 pub(crate) const SKIPPED: &str = "janus-skipped-offset";
 const CHECKPOINT_LIMIT: &str = "truncated-recovery-point";
 
-/// The kind of a directory, parsed from its name: a live `<topic>-<partition>`, a deleted log, or a
-/// stray (a log that was set aside).
+/// The kind of a partition directory, parsed from its name: a live `<topic>-<partition>`, a deleted
+/// log, or a stray (a log that is kept on disk but not served).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionDirectory {
     Partition {
@@ -52,8 +52,9 @@ impl PartitionDirectory {
     }
 }
 
-/// The sibling of `path` named `<topic>-<partition>.<unique>-<kind>`. As in Kafka, the topic is
-/// shortened to fit a file name.
+/// Returns the path to which a deleted or set-aside partition directory is renamed:
+/// `<topic>-<partition>.<unique>-<kind>`, next to `path`. As in Kafka, the topic is shortened to
+/// fit a file name.
 pub(crate) fn retired_path(path: &Path, unique: Uuid, kind: &str) -> PathBuf {
     const NAME_BYTES_MAX: usize = 255;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -65,8 +66,8 @@ pub(crate) fn retired_path(path: &Path, unique: Uuid, kind: &str) -> PathBuf {
     path.with_file_name(format!("{}{suffix}", &topic[..topic_bytes]))
 }
 
-/// A file with batches that were truncated from the log:
-/// `<start offset>-<end offset>-<time>.truncated`.
+/// A backup of batches that were truncated from the log, in a file named `<start offset>-<end
+/// offset>-<time>.truncated`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TailCopy {
     pub(crate) start_offset: i64,
@@ -125,8 +126,8 @@ impl Listing {
         self.entries.iter().filter_map(|entry| TailCopy::parse(&entry.name)).collect()
     }
 
-    /// Reads the offset stored in the file `name`, or `None` if there is no such file. A malformed
-    /// file yields 0, so that whatever the offset marks applies to the whole log.
+    /// Reads the offset stored in the file `name`, or returns `None` if there is no such file. A
+    /// malformed file yields 0, the conservative value, which covers the whole log.
     pub(crate) fn offset(&self, directory: &Path, name: &str) -> Result<Option<i64>, StorageError> {
         if self.has(name) { disk::read_offset(&directory.join(name)) } else { Ok(None) }
     }
@@ -164,8 +165,8 @@ impl Listing {
 
     /// Loads the segments in offset order, and rebuilds missing or incomplete indexes.
     ///
-    /// An unreadable segment is an error, unless the log is irreplaceable. In that case the segment
-    /// is kept, and only reads of it fail.
+    /// An unreadable segment is an error, unless no other replica has the records
+    /// (`irreplaceable`). In that case the segment is kept, and only reads of it fail.
     pub(crate) fn segments(
         &self,
         home: &Home,
@@ -240,14 +241,15 @@ fn rebuild_indexes(
                 }
             }
             Err(ScanError::Storage(error)) => return Err(error),
-            // Stop at an invalid batch. Recovery or the first read will detect it.
+            // Stop indexing at an invalid batch. Log recovery or the first read of that batch
+            // reports it.
             Ok(_) | Err(ScanError::Corrupt { .. }) => return segment.seal(home),
         }
     }
 }
 
-/// Removes temporary files and completes interrupted swaps. The `.swap` files are complete, and the
-/// segments that they replace may already be deleted.
+/// Removes temporary files, and completes segment replacements that a crash interrupted. A `.swap`
+/// file is always complete, and the segments that it replaces may already be deleted.
 fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError> {
     let path = |name: &str| home.directory.join(name);
     for entry in entries {

@@ -235,7 +235,7 @@ impl DiskFile {
         self.file.write_all_at(bytes, position).map_err(StorageError::of("write to", &self.path))
     }
 
-    /// Shortens a file other than a file of records, such as an index.
+    /// Truncates a file that holds no records, such as an index.
     pub(crate) fn truncate(&self, len: u64) -> Result<()> {
         check_unprotected("truncate", &self.path)?;
         self.set_len(len)
@@ -292,8 +292,9 @@ impl DiskFile {
     }
 }
 
-/// A file that a planned operation, such as a flush, uses later outside the partition's lock. A
-/// plan may cover more files than the process may open, so it keeps only the first few open.
+/// A file that a deferred operation, such as a flush, uses after the partition's lock is released.
+/// An operation may cover more files than the process can open, so only its first few files are
+/// kept open.
 #[derive(Debug)]
 pub(crate) enum PlannedFile {
     Open(Arc<DiskFile>),
@@ -335,8 +336,8 @@ pub(crate) struct DirectoryEntry {
     pub(crate) name: String,
     pub(crate) len: u64,
     pub(crate) modified_ms: i64,
-    /// The entry is a directory with the name of a `.log` file. If such entries were not listed,
-    /// the segment's records would silently be missing.
+    /// Whether the entry is a directory that is named like a `.log` file. Such entries are listed
+    /// so that the missing segment is detected instead of silently skipped.
     pub(crate) is_directory: bool,
 }
 

@@ -94,8 +94,9 @@ impl Epochs {
         let higher = self.entries.partition_point(|entry| entry.epoch <= requested);
         match (higher.checked_sub(1), self.entries.get(higher)) {
             (_, None) => UNDEFINED,
-            // The requested epoch precedes the log, so it ends at the first known offset. Its
-            // records are gone, and the follower may continue from there.
+            // The requested epoch is older than every epoch in the log, so its records have been
+            // deleted. Return the start of the first known epoch, from which the follower can
+            // continue.
             (None, Some(first)) => (requested, first.start_offset),
             (Some(floor), Some(higher)) => (self.entries[floor].epoch, higher.start_offset),
         }

@@ -1,10 +1,10 @@
-//! High watermarks that survive a process crash.
+//! A file of high watermarks that stays current across a process crash.
 //!
-//! Kafka's checkpoint file is seconds old when a process dies, and a replica that restarts from it
-//! would treat committed records as uncommitted. This file has a slot for each replica, overwritten
-//! in the page cache whenever the high watermark moves. It is never synced, and other versions do
-//! not update it, so an entry carries a CRC and the leader epoch of the last committed record: it
-//! applies only to a log that has this record.
+//! Kafka's `replication-offset-checkpoint` is seconds old when a process dies, so a replica that
+//! restarts from it would treat committed records as uncommitted. This file has one slot per
+//! replica, which is overwritten in the page cache whenever the high watermark moves. The file is
+//! never synced, and Kafka and older releases do not update it. Each entry therefore has a CRC and
+//! the leader epoch of the last committed record, and is used only if the log contains that record.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,9 @@ use crate::disk::{self, DiskFile, StorageError};
 use crate::log::Log;
 
 const FILE_NAME: &str = "janus-high-watermarks";
-/// A slot contains a CRC of the remaining bytes, the topic id, partition, offset, leader epoch,
-/// boot id and zero padding. Older releases write a nil boot id. No slot crosses a sector boundary.
+/// The size of one replica's entry in the high watermark file. It holds a CRC of the remaining
+/// bytes, the topic id, partition, offset, leader epoch, boot id and zero padding. Older releases
+/// write a nil boot id. No entry crosses a sector boundary.
 const SLOT_BYTES: usize = 64;
 
 /// Topic id and partition.
@@ -33,8 +34,8 @@ struct Entry {
     boot_id: Uuid,
 }
 
-/// A high watermark that was recorded since the machine started. The page cache has not been lost
-/// since, so the records below it were written whole, even if they were never flushed.
+/// A high watermark that was recorded since the last reboot. The page cache has survived since
+/// then, so the records below it cannot be torn writes, even if they were never flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Committed {
     pub offset: i64,
@@ -113,7 +114,8 @@ impl HighWatermarks {
         checkpointed.min(log.recovery_point()).max(recorded.unwrap_or(0))
     }
 
-    /// Returns the slot of a replica. The caller must drop it before [`Self::release`] frees it.
+    /// Returns a handle to a replica's slot in the high watermark file. The caller must drop the
+    /// handle before [`Self::release`] frees the slot.
     pub fn slot(&mut self, key: Key) -> Result<HighWatermarkSlot, StorageError> {
         let file = self.file()?;
         let end = ((self.entries.len() + self.free.len()) * SLOT_BYTES) as u64;

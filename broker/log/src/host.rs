@@ -1,4 +1,5 @@
-//! What logs need from the machine besides files. A simulation or a test supplies its own.
+//! The operating system services that logs use besides files: the clock, disk statistics and boot
+//! id. Simulations and tests substitute their own.
 
 use std::io;
 use std::path::Path;

@@ -23,7 +23,8 @@ pub(crate) trait IndexEntry: Copy {
     fn decode(bytes: &[u8]) -> Self;
 }
 
-/// The batch at `position` ends with offset base + `relative_offset`.
+/// An offset index entry: the batch at file `position` ends at the segment's base offset plus
+/// `relative_offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub(crate) relative_offset: u32,
@@ -47,8 +48,8 @@ impl IndexEntry for OffsetEntry {
     }
 }
 
-/// `timestamp` is the largest timestamp up to offset base + `relative_offset`, and belongs to the
-/// batch that ends at that offset.
+/// A time index entry. `timestamp` is the largest timestamp up to the segment's base offset plus
+/// `relative_offset`, and belongs to the batch that ends at that offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: i64,
@@ -77,7 +78,8 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes(bytes[at..at + 4].try_into().expect("a slice of 4 bytes"))
 }
 
-/// One index of a segment: entries in its file, then entries in memory.
+/// A segment's offset index or time index. Older entries are in the index file, and the newest are
+/// buffered in memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Index<E> {
     written: u32,
@@ -121,7 +123,7 @@ impl<E: IndexEntry> Index<E> {
         Ok(())
     }
 
-    /// Plans the search for the last entry whose key is not above `key`.
+    /// Prepares the search for the last index entry whose key is not above `key`.
     pub(crate) fn lookup(
         &self,
         key: i64,

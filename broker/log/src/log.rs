@@ -36,18 +36,19 @@ pub struct Log {
     /// The offset up to which the log has been compacted, or `None` if it never was.
     pub(crate) cleaned_offset: Option<i64>,
     pub(crate) compaction: CompactionState,
-    /// An upper bound on this log's recovery point and cleaner offset in the checkpoint files.
-    /// After a truncation, those files may be ahead of the log.
+    /// An upper bound on the recovery point and cleaner offset that the checkpoint files hold for
+    /// this log. After a truncation, those values may exceed the log end offset.
     pub(crate) checkpointed_offset: i64,
     /// The offset in the override file `truncated-recovery-point`, which a truncation writes. It
     /// caps the checkpointed recovery point and cleaner offset.
     pub(crate) checkpoint_limit: Option<i64>,
-    /// The offset of the first record that recovery had to skip. It is persisted until a repair.
+    /// The offset of the first corrupt record that recovery skipped. It stays on disk until the log
+    /// is repaired.
     pub(crate) first_corrupt_offset: Option<i64>,
     pub(crate) epochs: Epochs,
-    /// The leader epoch cache has changes that are not in its checkpoint file.
+    /// Whether the leader epoch cache has changes that are not in its checkpoint file.
     pub(crate) epochs_unwritten: bool,
-    /// The leader epoch checkpoint has not been synced since it last changed.
+    /// Whether the leader epoch checkpoint has changed since it was last synced.
     pub(crate) epochs_unsynced: bool,
     pub(crate) producers: Producers,
     /// Whether a failed truncation may have left the producer state and the transaction index
@@ -71,9 +72,11 @@ pub struct Log {
     /// Counts changes to the directory's entries. `directory_synced` is the count at the last sync.
     pub(crate) directory_changes: u64,
     pub(crate) directory_synced: u64,
-    /// Counts truncations. A truncation invalidates any flush that was planned before it.
+    /// The number of truncations so far. Used to ignore a background flush that was prepared before
+    /// a truncation.
     pub(crate) truncations: u32,
-    /// The flag that tells the disk reads planned so far that a segment file was truncated.
+    /// A flag shared with pending disk reads. It is set before a segment file is truncated, so that
+    /// zero-copy sends of that file stop.
     pub(crate) truncation_flag: OnceLock<Arc<AtomicBool>>,
     /// Files renamed to `.deleted`, each with the monotonic time after which it may be unlinked.
     pub(crate) retired: Vec<(PathBuf, i64)>,
@@ -83,7 +86,7 @@ pub struct Log {
     pub(crate) copies_until_fetched: Vec<TailCopy>,
     /// The offset from which this log may be the only copy of committed records ([`Log::hold`]).
     pub(crate) hold: Option<i64>,
-    /// A write or sync failed, so the state on disk is unknown.
+    /// Whether a write or sync has failed, leaving the state on disk unknown.
     pub(crate) has_failed: bool,
 }
 
@@ -173,15 +176,16 @@ impl Log {
         self.compaction.offsets()
     }
 
-    /// Durably records that compaction has removed tombstones and markers only below `offset`. A
-    /// follower calls it before it appends records of a leader that has removed some.
+    /// Durably stores `offset` as the upper bound on the tombstones and transaction markers that
+    /// compaction has removed. A follower calls this before it appends records from a leader that
+    /// has removed some.
     pub fn set_purged_offset(&mut self, offset: i64) -> Result<(), StorageError> {
         self.compaction.set_purged(&self.home.directory, offset)
     }
 
-    /// Records that every offset missing from `record_set` may have been a tombstone or marker that
-    /// the leader's cleaner removed. A follower calls it before appending, if its leader does not
-    /// report how far it has removed tombstones.
+    /// Conservatively records every offset that is missing from `record_set` as a tombstone or
+    /// marker removed by the leader's cleaner. A follower calls this before appending, if its
+    /// leader does not report how far it has removed tombstones.
     pub fn assume_purged(&mut self, record_set: &[u8]) -> Result<(), StorageError> {
         let (mut next_offset, mut purged) = (self.log_end_offset, self.compaction_offsets().purged);
         for (_, header) in records::batches(record_set).map_while(Result::ok) {
@@ -212,7 +216,7 @@ impl Log {
         self.segments.get(index + 1).map_or(self.log_end_offset, |next| next.base_offset)
     }
 
-    /// Whether a segment is sealed and must end exactly where the next one starts.
+    /// Whether the segment at `index` is sealed and must end exactly where the next segment starts.
     pub(crate) fn is_contiguous(&self, index: usize) -> bool {
         index + 1 < self.segments.len()
             && self.compaction.is_contiguous(self.segments[index].base_offset)
@@ -390,8 +394,8 @@ impl Log {
 
     fn execute(&mut self, plan: &FlushPlan) -> Result<(), StorageError> {
         if let Err(error) = plan.execute() {
-            // Take the log offline: a retried sync could succeed although the kernel has dropped
-            // the dirty pages.
+            // Take the log offline instead of retrying. After a failed sync the kernel may drop the
+            // dirty pages, so a retry could succeed without writing them.
             self.has_failed |= !error.is_out_of_descriptors();
             return Err(error);
         }
@@ -410,7 +414,8 @@ impl Log {
         }
     }
 
-    /// Whether the log has been idle for `idle_ms`, and recovery would have to scan records.
+    /// Whether a full flush is due: the log has been idle for `idle_ms`, and crash recovery would
+    /// have to scan some of its records.
     pub fn needs_full_flush(&self, idle_ms: i64) -> bool {
         self.needs_recovery_scan() && self.home.monotonic_ms() - self.idle_since_ms >= idle_ms
     }
@@ -435,8 +440,8 @@ impl Log {
     }
 
     fn plan_sync(&mut self, to: i64, is_full_flush: bool) -> Result<FlushPlan, StorageError> {
-        // Include the segment that ends at the recovery point: it may have been sealed, which
-        // writes its indexes, after it was last synced.
+        // Also sync the segment that ends at the recovery point. It may have been rolled since its
+        // last sync, and rolling writes its indexes.
         let first = self
             .segments
             .partition_point(|segment| segment.base_offset < self.recovery_point)
@@ -489,8 +494,9 @@ impl Log {
 
     /// Advances the recovery point after the flush in `plan` has succeeded.
     pub fn flushed(&mut self, plan: &FlushPlan) {
-        // Ignore the flush after a truncation or a failure. Once a sync has failed, a later one can
-        // succeed without the pages that the kernel has dropped.
+        // Do not advance the recovery point if the log was truncated since the flush was planned,
+        // or if the log has failed. After a failed sync, a later sync can succeed although the
+        // kernel has dropped the dirty pages.
         if plan.truncations != self.truncations || self.has_failed {
             return;
         }
@@ -586,7 +592,7 @@ impl Drop for Log {
     }
 }
 
-/// The files to sync, and the resulting recovery point.
+/// A prepared flush: the files to sync, and the recovery point that the log has afterwards.
 #[derive(Debug)]
 pub struct FlushPlan {
     files: Vec<PlannedFile>,
@@ -602,9 +608,9 @@ pub struct FlushPlan {
 }
 
 impl FlushPlan {
-    /// Syncs the files. After an error the page cache may have lost data and a retry proves
-    /// nothing, so the log directory is offline. Report the error with [`Log::failed`], unless the
-    /// process only ran out of file descriptors.
+    /// Syncs the files. After an error the log directory is offline: the page cache may have lost
+    /// data, so a successful retry would not prove durability. Report the error with
+    /// [`Log::failed`], unless the process only ran out of file descriptors.
     pub fn execute(&self) -> Result<(), StorageError> {
         for file in &self.files {
             file.open()?.map_or(Ok(()), |file| file.sync())?;

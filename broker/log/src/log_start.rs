@@ -1,8 +1,8 @@
-//! Recovers a log start offset that advanced after its checkpoint was last written, from the leader
-//! epoch checkpoint and `janus-log-start-offset`.
+//! Recovers a log start offset that advanced after `log-start-offset-checkpoint` was last written.
+//! The sources are the leader epoch checkpoint and the file `janus-log-start-offset`.
 //!
 //! None of these files has a CRC, and followers delete everything below their leader's log start
-//! offset. So a replicated log accepts a deletion only if two files agree on it.
+//! offset. A replicated log therefore accepts a higher start offset only if two files agree on it.
 
 use std::path::Path;
 

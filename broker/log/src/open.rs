@@ -7,7 +7,8 @@
 //!
 //! Recovery never truncates flushed records. If they are corrupt, the log fails to open, and its
 //! records are fetched from another replica. If no other replica has them, the corrupt batches are
-//! skipped instead. So are unflushed ones that cannot be torn ([`Committed`]).
+//! skipped instead. Recovery also skips corrupt batches below a high watermark recorded since the
+//! last reboot ([`Committed`]), because those cannot be torn writes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub struct Recovery {
     /// The result of [`crate::topic_id_of`], if the caller already has it. This avoids reading the
     /// file twice, which matters when startup opens 100,000 logs.
     pub topic_id: Option<Uuid>,
-    /// The log directory had a clean shutdown file.
+    /// Whether the log directory had a clean shutdown file.
     pub clean_shutdown: bool,
     /// Whether other replicas can replace this log's records, which decides how recovery handles
     /// missing or corrupt ones.
@@ -59,8 +60,8 @@ pub struct Recovery {
 
 impl Recovery {
     /// Whether to ignore a checkpointed log start offset that is above the start of the first
-    /// leader epoch. True for a replicated log, which can learn its start offset from the leader
-    /// again. For an unreplicated log, true only if the offset is beyond the log end, because the
+    /// leader epoch. A replicated log ignores it, because it can get its start offset from the
+    /// leader again. An unreplicated log ignores it only if it is beyond the log end, because the
     /// checkpoint may be the only durable evidence of a deletion.
     fn distrusts_log_start(&self) -> bool {
         self.replicated
@@ -72,7 +73,8 @@ impl Recovery {
 /// or corrupt ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Criticality {
-    /// Other replicas have the records. A corrupt log fails to open; a missing tail is refetched.
+    /// Other replicas have the records. A corrupt log fails to open, and records missing from the
+    /// end of the log are fetched again.
     #[default]
     Replaceable,
     /// This replica may become the leader, and followers would then truncate the records that it
@@ -282,9 +284,9 @@ impl Log {
         )
     }
 
-    /// Finds the first missing segment that had abort markers, and returns the offset before it.
-    /// This is checked when the log opens, because a consumer would receive aborted records from
-    /// earlier segments before a read noticed the missing segment.
+    /// Finds the first missing segment that had abort markers, and returns the offset before that
+    /// segment. The check runs when the log is opened. Otherwise a consumer would receive aborted
+    /// records from earlier segments before any read reached the missing one.
     fn first_missing_segment(&self, checksums: &AbortChecksums) -> Result<Option<i64>, LogError> {
         for offset in checksums.absent(&self.segments) {
             let index = self.segment_index(offset);

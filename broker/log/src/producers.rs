@@ -6,10 +6,10 @@
 //! segment and at a clean shutdown is stored in a `.snapshot` file in Kafka's format; later batches
 //! are replayed from the log.
 //!
-//! Kafka's snapshot has one entry per producer, with its last batch. Ours has one entry per cached
-//! batch, in order. Kafka uses the last entry of a producer, so it loads the same state. A broker
-//! that becomes the leader right after a graceful restart can thus still detect a retry of any
-//! in-flight batch.
+//! Kafka's snapshot has one entry per producer, with its last batch. Janus writes one entry per
+//! cached batch, in order, so that a broker that becomes the leader right after a graceful restart
+//! can detect a retry of any in-flight batch. Kafka can still load this snapshot, because it uses
+//! the last entry of each producer.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::Path;
@@ -60,7 +60,8 @@ pub struct ProducerState {
     pub last_timestamp: i64,
     /// The first offset of the producer's open transaction.
     pub transaction_start: Option<i64>,
-    /// The most recent batches, oldest first. Empty if only markers are known.
+    /// The producer's most recent batches, oldest first. Empty if only transaction markers of the
+    /// producer are known.
     pub batches: VecDeque<ProducedBatch>,
 }
 
@@ -129,9 +130,9 @@ impl ProducerState {
         marker.bumps_epoch() && epoch == self.producer_epoch && epoch < i16::MAX
     }
 
-    /// Whether the marker is stale: it has an older producer epoch, or it is a retry that arrives
-    /// after the producer's next transaction has opened (KAFKA-19446). An earlier retry is harmless
-    /// (KAFKA-19999).
+    /// Whether a transaction marker is stale. It is stale if it has an older producer epoch, or if
+    /// it is a retry that arrives after the producer's next transaction has opened (KAFKA-19446). A
+    /// retry that arrives before then is harmless (KAFKA-19999).
     fn supersedes(&self, marker: &Marker) -> bool {
         marker.producer_epoch < self.producer_epoch
             || self.is_repeated(marker) && self.transaction_start.is_some()
@@ -142,7 +143,8 @@ impl ProducerState {
             self.batches.clear();
             self.producer_epoch = header.producer_epoch;
         }
-        // Records may carry old timestamps, so expiration counts from the append at the earliest.
+        // Use at least the append time, so that a producer that sends old timestamps does not
+        // expire early.
         self.last_timestamp = header.max_timestamp.max(now_ms);
         if header.is_control() {
             if let Some(

@@ -1,4 +1,5 @@
-//! Reads from the tail cache without copying, or plans a disk read that runs without any lock.
+//! Reads from a log. Recent batches come from an in-memory cache (the tail cache) without copying.
+//! For older batches, this module prepares a disk read that runs without any lock.
 
 mod region;
 
@@ -28,7 +29,8 @@ const EXTENTS_MAX: usize = 2;
 /// The result of planning a read: cached batches, or a disk read to execute.
 #[derive(Debug)]
 pub enum Read {
-    /// Batches from the tail cache, in order. Empty if there is nothing to read.
+    /// Batches from the in-memory cache of recent appends, in order. Empty if there is nothing to
+    /// read.
     Tail(Vec<Bytes>),
     /// A disk read, to be executed without the partition's lock.
     Cold(ColdRead),
@@ -94,7 +96,8 @@ impl ReadBounds {
         for batch in batches(bytes) {
             let (range, header) = match batch {
                 Err(BatchError::Incomplete { .. }) => break,
-                // Return the valid batches; the next read starts here and reports the error.
+                // Return the valid batches before the corrupt one. The next read starts at the
+                // corrupt batch and reports the error.
                 Err(_) if start.is_some() => break,
                 batch => batch?,
             };
@@ -300,8 +303,8 @@ impl ColdRead {
         // earlier batch to check it against.
         let indexed = entry.map(|it| extent.offsets.start + i64::from(it.relative_offset));
         let indexed = indexed.filter(|_| start > 0);
-        // The index entry may point to a large batch before the requested one, so a large read
-        // first locates its start with small reads.
+        // For a large read, first locate the requested batch with small reads, because the index
+        // entry may point to a large batch that precedes it.
         let search_bytes =
             if bytes_max > SLACK_BYTES { SLACK_BYTES } else { bytes_max + SLACK_BYTES };
         let mut buffer = Buffer::new(extent, mode, from, start, search_bytes)?;
@@ -447,10 +450,12 @@ impl<'a> Buffer<'a> {
         Ok(Some(header))
     }
 
-    /// Whether the current batch matches its offset index entry, whose offset is `indexed`. The
-    /// batch must end at or before `indexed` (Kafka indexes an append's first batch with the
-    /// append's last offset), or start at `indexed` (the entry for a batch that follows corrupt
-    /// bytes).
+    /// Whether the current batch matches its offset index entry, whose offset is `indexed`. There
+    /// are two valid cases:
+    /// - The batch ends at or before `indexed`. Kafka indexes the first batch of an append with the
+    ///   append's last offset.
+    /// - The batch starts at `indexed`. Such an entry is written for a batch that follows corrupt
+    ///   bytes.
     fn ends_by(&mut self, indexed: i64) -> bool {
         matches!(self.header(), Ok(Some(it)) if it.last_offset() <= indexed || it.base_offset == indexed)
     }

@@ -38,9 +38,10 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the segment and position where recovery starts. In the segment that contains the
-    /// recovery point, it skips the part that a producer snapshot covers, because the snapshot was
-    /// written after that part and its indexes were on disk.
+    /// Returns the segment index and file position where the recovery scan starts. Within the
+    /// segment that contains the recovery point, the scan skips the batches below a producer
+    /// snapshot. A snapshot is written only after those batches and their index entries are on
+    /// disk.
     fn find_unsynced(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
         let synced = self.recovery_point;
         let first = self
@@ -102,9 +103,10 @@ impl Log {
                 Err(error) => {
                     let is_flushed = end_offset < self.recovery_point;
                     let committed = committed.filter(|it| !is_flushed && end_offset < it.offset);
-                    // Treat the invalid batch as a torn write and truncate here, with two
-                    // exceptions: the batch is committed, or it is flushed and no other replica has
-                    // it. Such a batch cannot be torn, so skip it and keep the later records.
+                    // Normally an invalid batch is a torn write, so truncate the log here. There
+                    // are two exceptions: the batch is committed, or it is flushed and no other
+                    // replica has it. In those cases the batch cannot be torn, so skip it and keep
+                    // the later records.
                     if !(irreplaceable && is_flushed || committed.is_some()) {
                         break Some(Torn { position, error });
                     }
@@ -165,9 +167,9 @@ impl Log {
         Ok(torn)
     }
 
-    /// Detects a segment that lost its unflushed tail in a power failure, from the offset gap
-    /// before the next segment. Ignores a gap that another program's compaction may have left, or
-    /// that exceeds the offset range of a segment.
+    /// Detects a segment whose unflushed last batches were lost in a power failure, from the offset
+    /// gap before the next segment. A gap is ignored if compaction by Kafka or an older release may
+    /// have left it, or if it exceeds the offset range of one segment.
     fn lost_end(&mut self, index: usize, irreplaceable: bool) -> Option<Torn> {
         let (end, next) = (self.log_end_offset, self.segments.get(index + 1)?.base_offset);
         let is_contiguous =
@@ -202,7 +204,8 @@ impl Log {
             return Err(LogError::Unreadable { path, what });
         }
         if self.log_end_offset < self.recovery_point {
-            // The batch was flushed, so this is no torn write. Truncating would lose durable data.
+            // Fail instead of truncating: the invalid batch was flushed, so it is not a torn write,
+            // and truncating would lose durable data.
             return Err(torn.error.into());
         }
         tracing::warn!(

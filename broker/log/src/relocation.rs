@@ -1,9 +1,9 @@
-//! Moving an open log to another log directory.
+//! Moves an open log to another log directory.
 //!
-//! Its files are copied in passes to `<topic>-<partition>.<id>-future`, without the partition's
-//! lock. The last pass runs under the lock and marks the copy complete. Then the original is
-//! deleted and the copy renamed, so there are never two logs. The log keeps its state in memory
-//! throughout.
+//! The log's files are copied in several passes to `<topic>-<partition>.<id>-future`, without the
+//! partition's lock. The last pass runs under the lock and marks the copy as complete. The original
+//! is then deleted before the copy is renamed, so the partition never has two live logs. The log's
+//! in-memory state is kept throughout.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,8 +19,9 @@ use crate::log::Log;
 use crate::removal::{Extent, Reason, Removal};
 use crate::retention::DeletedLog;
 
-/// The name of a marker file in the future log (the copy). It holds the log's directory name, and a
-/// second line once the copy is complete.
+/// The name of a marker file in a future log (the copy made to move a log between log directories).
+/// The file holds the original log's directory name, and gets a second line once the copy is
+/// complete.
 const MARKER: &str = "janus-move";
 const COMPLETE: &str = "\ncomplete";
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -28,10 +29,12 @@ const BLOCK_BYTES: u64 = 1 << 20;
 /// coarse, so a more recent file may change again and keep the same time.
 const SETTLED_MS: i64 = 2000;
 
-/// A callback that receives the size of each copied block, and may throttle or stop the pass.
+/// A callback that receives the size of each block copied while a log is moved. It can throttle or
+/// stop the copying.
 pub type Pace<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
-/// A snapshot of the segment sizes of a log, which bounds one copy pass to the future log.
+/// The sizes of a log's segments at one point in time. They limit how much one copy pass writes to
+/// the future log.
 #[derive(Debug)]
 pub struct Pass {
     source: PathBuf,
@@ -40,8 +43,8 @@ pub struct Pass {
     truncations: u32,
 }
 
-/// The copy of a log that is being moved to another log directory. The log must not be compacted
-/// while this exists.
+/// The copy of a log that is being moved to another log directory. The original log must not be
+/// compacted while the copy exists.
 #[derive(Debug)]
 pub struct FutureLog {
     path: PathBuf,
@@ -151,7 +154,8 @@ impl FutureLog {
             let known = self.copied.remove(&file.name);
             let (range, modified_ms) = match pass.segments.get(&file.name) {
                 Some(size) => (known.map_or(0, |it| it.0)..*size, None),
-                // This segment was created after the pass was planned, so a later pass copies it.
+                // Skip a segment that was created after this copy pass was planned. A later pass
+                // copies it.
                 None if !is_last && file.name.ends_with(".log") => continue,
                 None if known == Some((file.len, Some(file.modified_ms))) => {
                     (file.len..file.len, Some(file.modified_ms))
@@ -211,7 +215,7 @@ fn copy_range(
 #[derive(Debug)]
 pub struct Interrupted {
     path: PathBuf,
-    /// The directory name of the log.
+    /// The directory name of the log that was being moved.
     pub name: String,
     pub is_complete: bool,
 }

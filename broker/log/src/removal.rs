@@ -1,8 +1,9 @@
 //! The single path through which records are deleted from disk.
 //!
-//! Every function that deletes or shortens a file of records takes a [`Removal`], and the only way
-//! to get one is to state a [`Reason`], which is logged. The other functions of `disk` reject such
-//! files. A tidy test keeps the rest of the broker from calling the file system for this.
+//! Every function that deletes or shortens a file of records takes a [`Removal`] token. Creating
+//! that token requires a [`Reason`], which is logged. The other functions of the `disk` module
+//! reject files of records. A source lint test keeps the rest of the broker from deleting such
+//! files directly.
 
 use std::fmt;
 use std::path::Path;
@@ -22,7 +23,7 @@ pub enum Reason {
     Compaction,
     /// Recovery found an incomplete batch above the recovery point.
     TornTail,
-    /// A write failed part of the way, and was not acknowledged.
+    /// An append failed after writing only part of its data, and was not acknowledged.
     FailedAppend,
     /// This follower's log diverges from the leader's, in records that are not known to be
     /// committed.
@@ -37,8 +38,8 @@ pub enum Reason {
     MissedPurge,
     /// The records were durably copied to a stray, a log that is kept on disk but not served.
     KeptAsStray,
-    /// A stray (a log that was set aside) is removed, because its records are durably back in the
-    /// log of their partition.
+    /// A stray (a log kept on disk but not served) is removed, because its records were durably
+    /// restored to their partition's log.
     Restored,
     TopicDeleted,
     Reassigned,
@@ -50,13 +51,14 @@ pub enum Reason {
     Empty,
     /// Cleanup after an earlier broker process, which stopped while deleting or copying a log.
     Interrupted,
-    /// A `.truncated` file, the backup of a truncated log tail, has expired.
+    /// A `.truncated` file, the backup of records truncated from the end of the log, has expired.
     CopyExpired,
 }
 
 impl Reason {
-    /// Whether the removed records are backed up in a `.truncated` file, because they are only
-    /// presumed to be uncommitted, or to be intact on another replica.
+    /// Whether records removed for this reason are first backed up in a `.truncated` file. The
+    /// backup is made when the broker can only presume that the records are uncommitted or intact
+    /// on another replica.
     pub(crate) fn keeps_copy(self) -> bool {
         matches!(self, Self::Diverged | Self::TornTail)
             || self == Self::Corrupt && !mutants::active(Mutant::TruncateCorrupt)

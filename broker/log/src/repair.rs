@@ -1,12 +1,12 @@
-//! Repairs a corrupt range of a segment with a copy of those batches from another replica. No
+//! Repairs a corrupt range of a segment with a copy of the same batches from another replica. No
 //! intact batch is ever removed.
 //!
-//! A copy of the same size overwrites the corrupt bytes, which needs no space. Any other copy, as
-//! from a replica that has compacted differently, is spliced into a new file that then replaces the
-//! segment like a cleaned one.
+//! A copy of the same size overwrites the corrupt bytes in place, which needs no free space. A copy
+//! of another size, for example from a replica that has compacted differently, is spliced into a
+//! new file. That file replaces the segment, as after compaction.
 //!
-//! Two logs that have a batch of the same leader epoch at the same offset were written by the same
-//! leaders up to there. That is the proof that a copy belongs into this log.
+//! Leader epochs verify that a copy belongs in this log: if two logs have a batch with the same
+//! leader epoch at the same offset, the same leaders wrote both logs up to that offset.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -115,8 +115,9 @@ impl Log {
         range.offsets.start.max(self.log_start_offset)..range.offsets.end
     }
 
-    /// Verifies another replica's batches (`copy`) and starts to replace the corrupt `range` with
-    /// them. They must begin at [`Self::needed_offsets`]. Whatever they do not cover stays corrupt.
+    /// Verifies another replica's batches (`copy`), and starts to replace the corrupt `range` with
+    /// them. The batches must begin at [`Self::needed_offsets`]. Any part of the range that they do
+    /// not cover stays corrupt.
     pub fn begin_repair(
         &mut self,
         range: &CorruptRange,
@@ -129,9 +130,9 @@ impl Log {
         let replacement = self.verify(range, copy)?;
         let index = self.segment_index(range.segment);
         let source = self.segments[index].log(&self.home)?;
-        // If the other replica's batches match what is left of the corrupt ones, overwrite those in
-        // place. That is safe however the two logs were compacted, and the next corruption scan
-        // finds anything still missing.
+        // If the other replica's batches match the surviving bytes of the corrupt batches,
+        // overwrite the corrupt batches in place. This is safe regardless of how the two logs were
+        // compacted. The next corruption scan finds any part that is still missing.
         if let Some(recognized) = recognized_start(&source, range, &replacement.batches)? {
             source.write_at(range.bytes.start.into(), &recognized)?;
             mutants::reach(RecoveryPath::RepairInPlace);
@@ -233,8 +234,9 @@ impl Log {
         Ok(Replacement { batches, offsets, markers, is_complete, first_gap_end })
     }
 
-    /// Checks that the repair loses no batch with a valid CRC. A corrupt range contains such
-    /// batches if a base offset is corrupt, and then the range's offsets may be wrong too.
+    /// Checks that a repair discards no batch that has a valid CRC. A corrupt range can contain
+    /// such batches, because the CRC does not cover the base offset. In that case the range's
+    /// offsets may be wrong too.
     fn check_removal(
         &self,
         file: &Arc<DiskFile>,
@@ -251,10 +253,11 @@ impl Log {
             replaced().map(|it| (it.base_offset, it.next_offset())).collect();
         let is_compacted = !range.offsets.is_empty() && other.compacted > range.offsets.start;
         let is_trimmed = range.offsets.start < self.log_start_offset;
-        // If records were deleted or compacted, let the repair drop one batch that has no match
-        // among the replacement batches. Matching can fail because a corrupt base offset hides the
-        // batch's true offset, and compaction on either replica changes CRCs. Detect compaction
-        // from the batches too, because an earlier repair may have lowered the compacted offset.
+        // If records were deleted or compacted, allow the repair to drop one local batch that
+        // matches none of the replacement batches. A match can be impossible to find: a corrupt
+        // base offset hides the batch's true offset, and compaction on either replica changes CRCs.
+        // Also look for signs of compaction in the batches themselves, because an earlier repair
+        // may have lowered the log's compacted offset.
         let valid = valid_batches(file.clone(), range.bytes.clone())?;
         let shows_filtering = |it: BatchHeader| {
             it.delete_horizon_ms().is_some() || it.records_count <= it.last_offset_delta
@@ -330,8 +333,8 @@ impl Log {
                 && (!is_replaced || replacement.markers.contains(&it.last_offset))
         });
         if !replacement.markers.is_empty() {
-            // Index the replacement's abort markers, whose entries may have been lost with the
-            // segment.
+            // Add the abort markers among the replacement batches to the transaction index, because
+            // their entries may have been lost with the segment.
             aborts.extend(self.aborts_of(range.offsets.start, &replacement.batches)?);
             aborts.sort_by_key(|it| (it.last_offset, it.first_offset));
             aborts.dedup_by_key(|it| it.last_offset);
@@ -412,8 +415,9 @@ fn with_second_corrected(stored: &[u8], range: &CorruptRange, copy: &[u8]) -> Op
         .then(|| [&stored[first_at], &copy[at]].concat().into())
 }
 
-/// The leading batches of `copy`, from another replica, that match the corrupt bytes of `range`. A
-/// batch matches if any one part is equal: its base offset and length, its CRC, or the rest.
+/// Returns the leading batches of `copy`, from another replica, that match the corrupt bytes of
+/// `range`. A batch matches if at least one of three parts is identical: its base offset and
+/// length, its CRC, or its remaining bytes.
 fn recognized_start(
     file: &DiskFile,
     range: &CorruptRange,

@@ -16,8 +16,8 @@ use crate::producers::Producers;
 use crate::shared::segment_path;
 
 impl Log {
-    /// Sets the producer state to that at the log end offset, and removes the snapshots that are
-    /// not needed.
+    /// Rebuilds the producer state as of the log end offset, and removes the producer snapshots
+    /// that are not needed.
     pub(crate) fn load_producers(&mut self, snapshots: &[i64]) -> Result<(), LogError> {
         let end = self.log_end_offset;
         let newest = snapshots.iter().rev().find(|offset| **offset <= end).copied();

@@ -1,6 +1,6 @@
-//! Disk space that the broker can free when a log directory is full. One source is a preallocated
-//! reserve file, needed because deleting records takes a few writes. The other is incomplete logs
-//! that are being replicated to replace lost replicas.
+//! Disk space that the broker can free when a log directory is full. There are two sources:
+//! - A preallocated reserve file, which is needed because even deleting records takes a few writes.
+//! - New replicas that replace lost ones and are not fully replicated yet.
 
 use std::io;
 use std::path::Path;
@@ -30,9 +30,10 @@ pub fn headroom_bytes(disk: DiskSpace) -> u64 {
     }
 }
 
-/// Allocates the reserve of a log directory. Fails, and allocates nothing, unless
-/// [`headroom_bytes`] are free in addition to any missing reserve. If the disk `was_full`, a test
-/// write of that size must also succeed, because the free space does not reflect a quota.
+/// Allocates the reserve file of a log directory. Fails without allocating unless the disk has
+/// [`headroom_bytes`] free beyond the space that the file still needs. If the disk `was_full`, a
+/// test write of that size must also succeed, because the reported free space does not reflect
+/// quotas.
 pub fn take(
     host: Host,
     directory: &Path,
@@ -48,9 +49,9 @@ pub fn take(
     let space = (host.disk_space)(directory).map_err(StorageError::of("inspect", directory))?;
     let bytes = size_bytes(space, configured_bytes);
     let missing_bytes = bytes.saturating_sub(path.metadata().map_or(0, |it| it.len()));
-    // Require free space if the disk was full, or if the reserve file is missing, which at startup
-    // is the only sign of a full disk. Check before the test write, which could use up the space
-    // needed to delete records.
+    // Check the free space if the disk was full or the reserve file is missing. At startup, a
+    // missing reserve file is the only sign that the disk was full. Do this before the test write,
+    // which could use up the space needed to delete records.
     if (missing_bytes > 0 || was_full)
         && space.total_bytes > 0
         && space.free_bytes < missing_bytes + headroom_bytes(space)
@@ -111,7 +112,8 @@ pub fn unmark_repair_copy(partition_directory: &Path) -> Result<(), StorageError
 mod tests {
     use super::*;
 
-    /// A machine whose disks have 64,000 bytes.
+    /// Returns a fake host whose disks have a capacity of 64,000 bytes, of which `FREE_BYTES` are
+    /// free.
     fn host<const FREE_BYTES: u64>() -> Host {
         let disk_space: fn(&Path) -> io::Result<DiskSpace> =
             |_| Ok(DiskSpace { total_bytes: 64_000, free_bytes: FREE_BYTES });

@@ -20,7 +20,8 @@ pub struct Removed {
 }
 
 impl Removed {
-    /// Unlinks the expired files. Call it without the partition's lock: large files are slow.
+    /// Unlinks the expired files. Call it without the partition's lock, because unlinking a large
+    /// file is slow.
     pub fn unlink(self) -> Result<(), StorageError> {
         self.expired.iter().try_for_each(|path| disk::remove(path))
     }
@@ -162,8 +163,8 @@ pub struct DeletedLog {
 }
 
 impl DeletedLog {
-    /// Deletes a closed log, or a stray (a log that was set aside), by renaming its directory.
-    /// `unique` makes the new name unique.
+    /// Deletes a closed log or a stray (a log kept on disk but not served) by renaming its
+    /// directory. `unique` makes the new name unique.
     pub fn rename(directory: &Path, unique: Uuid, reason: Reason) -> Result<Self, StorageError> {
         let removal = Removal::begin(directory, Extent::All, reason);
         let path = directory::retired_path(directory, unique, "delete");

@@ -1,6 +1,7 @@
-//! Searches a segment for corrupt batches and missing records, without the partition's lock.
+//! Scans a segment for corrupt batches and missing records, without the partition's lock.
 //!
-//! The search reads from the disk, not from the page cache, and leaves that cache to consumers.
+//! The scan bypasses the page cache, so that it checks the data on disk and does not evict pages
+//! that consumers need.
 
 use std::fmt;
 use std::ops::Range;
@@ -57,8 +58,9 @@ pub struct SegmentCheck {
 }
 
 impl Log {
-    /// Plans a corruption scan of the segment that contains `offset`, or of the first one if the
-    /// log starts later. It ends at `limit_offset`. `None` if there is nothing below that limit.
+    /// Prepares a corruption scan of the segment that contains `offset`, or of the first segment if
+    /// the log starts after `offset`. The scan ends at `limit_offset`. Returns `None` if there is
+    /// nothing to scan below that limit.
     pub fn plan_check(
         &self,
         offset: i64,
@@ -98,8 +100,8 @@ impl Log {
         self.segments[self.segment_index(offset)..].iter().map(|it| it.base_offset)
     }
 
-    /// Whether the range still describes this log. If not, its segment was truncated, replaced or
-    /// deleted during or after the search.
+    /// Whether a corrupt range that a scan found is still in this log. False if its segment was
+    /// truncated, replaced or deleted during or after the scan.
     pub fn has_range(&self, range: &CorruptRange) -> bool {
         let index = self.segment_index(range.segment);
         range.truncations == self.truncations
@@ -109,7 +111,8 @@ impl Log {
 }
 
 impl SegmentCheck {
-    /// Reads about `bytes_max` more bytes. Returns how many it has read.
+    /// Scans about `bytes_max` more bytes of the segment for corruption. Returns the number of
+    /// bytes read.
     pub fn advance(&mut self, bytes_max: usize) -> Result<usize, StorageError> {
         let mut read = 0;
         while read < bytes_max && !self.is_done {

@@ -37,7 +37,8 @@ pub(crate) struct Home {
 }
 
 impl Home {
-    /// How much background work may write: the free space, except for a margin for appends.
+    /// The number of bytes that background work, such as compaction, may write: the disk's free
+    /// space minus a margin for appends.
     pub(crate) fn spare_bytes(&self) -> u64 {
         match (self.shared.host.disk_space)(&self.directory) {
             Ok(disk) if disk.total_bytes > 0 => {
@@ -78,7 +79,7 @@ pub(crate) struct Segment {
     time_index: Index<TimeEntry>,
     /// The transaction index, shared with the reads in progress.
     pub(crate) aborts: Option<Arc<AbortIndex>>,
-    /// The transaction index must be rebuilt before the log is used.
+    /// Whether the transaction index must be rebuilt before the log is used.
     pub(crate) aborts_are_lost: bool,
     bytes_since_entry: u32,
     last_indexed_timestamp: i64,
@@ -134,8 +135,9 @@ impl Segment {
         if mutants::active(mutants::Mutant::SwapBeforeSync) { Ok(()) } else { file.sync() }
     }
 
-    /// Renames the files for the next stage of compaction. The `.log` file is renamed last, so its
-    /// name proves that the indexes have been renamed too.
+    /// Renames the segment's files for the next stage of compaction (`.cleaned`, `.swap`, or no
+    /// extra suffix). The `.log` file is renamed last, so that its new name implies that the
+    /// indexes were renamed.
     pub(crate) fn restage(&mut self, home: &Home, stage: &'static str) -> Result<(), StorageError> {
         self.close_files(home);
         let before = std::mem::replace(&mut self.stage, stage);
@@ -347,7 +349,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Plans the search for the index entry at or before the batch that holds `offset`.
+    /// Prepares the search for the offset index entry at or before the batch that holds `offset`.
     pub(crate) fn lookup(
         &self,
         home: &Home,

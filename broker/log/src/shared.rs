@@ -1,4 +1,5 @@
-//! State shared by the logs of a broker: a bounded cache of open files, and the tail cache budget.
+//! State shared by the logs of a broker: a bounded cache of open files, and the memory limit for
+//! cached recent batches (the tail caches).
 //!
 //! A broker may have more replicas than file descriptors, so no log owns a descriptor. Files are
 //! opened on demand, and the cache evicts those not recently used (second-chance algorithm). An
@@ -16,7 +17,8 @@ use crate::host::Host;
 use crate::lock::lock;
 use crate::tail::Ring;
 
-/// The key of a file in the cache. A segment has consecutive ids, and ids are never reused.
+/// The key of a file in the open file cache. The files of one segment have consecutive ids, and ids
+/// are never reused.
 pub(crate) type FileId = u64;
 
 /// The number of files per segment: the `.log` file and the offset, time and transaction indexes.
@@ -34,8 +36,10 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// `tail_bytes` limits the tail caches of all partitions together (0: all reads go to disk),
-    /// and separately the idle read buffers. `open_files` limits the number of cached open files.
+    /// Creates the state that a broker's logs share. `tail_bytes` limits the memory for caching
+    /// recently appended batches across all partitions; with 0, all reads go to disk. The same
+    /// limit applies separately to idle read buffers. `open_files` limits the number of cached open
+    /// files.
     pub fn new(tail_bytes: usize, open_files: usize) -> Arc<Self> {
         Self::on_host(Host::REAL, tail_bytes, open_files)
     }
@@ -57,13 +61,13 @@ impl Shared {
         })
     }
 
-    /// The current size of the tail caches of all partitions.
+    /// The bytes currently used to cache recently appended batches, across all partitions.
     pub fn tail_bytes(&self) -> usize {
         self.tails.bytes()
     }
 
-    /// Evicts the tail cache entries that predate the previous call, and frees idle read buffers.
-    /// Call it every few seconds.
+    /// Evicts the cached batches that were appended before the previous call, and frees idle read
+    /// buffers. Call it every few seconds.
     pub fn age_tails(&self) {
         self.tails.age();
         self.buffers.clear();

@@ -1,6 +1,7 @@
-//! The files of strays: logs, or suffixes of logs, that are kept but not served.
+//! File operations on strays. A stray is a log, or the end of a log, that is kept on disk but not
+//! served.
 //!
-//! A stray is a partition directory under Kafka's name for one,
+//! Each stray is a partition directory that is named as in Kafka:
 //! `<topic>-<partition>.<unique>-stray`.
 
 use std::ops::Range;
@@ -19,7 +20,8 @@ use crate::retention::DeletedLog;
 use crate::segment::{Found, IntactBatches, ScanError, Scanner};
 use crate::shared::segment_path;
 
-/// The file with the broker's metadata about a stray. This crate does not interpret it.
+/// The file that holds the broker's metadata about a stray (a log that is kept but not served).
+/// This crate does not interpret its contents.
 const DESCRIPTION: &str = "janus-stray.json";
 
 /// The offset range and size of a log.
@@ -37,8 +39,8 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Reads the batch headers of the last segment of a closed log, up to the first invalid one.
-    /// Changes nothing.
+    /// Summarizes a closed log without modifying it. Reads the batch headers of the last segment,
+    /// up to the first invalid one.
     pub fn read(directory: &Path) -> Result<Self, LogError> {
         let segments = segments(directory)?;
         let active_base_offset = segments.last().map_or(0, |it| it.0);
@@ -101,11 +103,12 @@ pub fn read_copy(
     Ok((!batches.is_empty()).then(|| RangeCopy { batches: batches.into(), compaction }))
 }
 
-/// Reads batches from `.truncated` backup files, from the one that contains `offset`.
+/// Reads batches from `.truncated` backup files, starting with the batch that contains `offset`.
+/// Unreadable files are skipped.
 ///
-/// The files do not record how far they were compacted, so this prefers batches without any missing
-/// record. Otherwise it returns the intact batches from `offset` on, marked with
-/// [`CompactionOffsets::UNKNOWN`]. Unreadable files are skipped.
+/// The files do not record how far their log was compacted, so batches without any missing record
+/// are preferred. If there are none, the intact batches from `offset` on are returned, marked with
+/// [`CompactionOffsets::UNKNOWN`].
 pub fn read_tail_copy(paths: &[PathBuf], offset: i64, bytes_max: usize) -> Option<RangeCopy> {
     [CompactionOffsets::default(), CompactionOffsets::UNKNOWN].into_iter().find_map(|compaction| {
         let allows_gaps = compaction == CompactionOffsets::UNKNOWN;
@@ -144,12 +147,14 @@ fn read_tail(
     Ok(batches)
 }
 
-/// The path to which the log in `directory` is moved when it is set aside as a stray.
+/// The path to which the log in `directory` is moved when it becomes a stray (a log that is kept
+/// but not served).
 pub fn path_for(directory: &Path, unique: Uuid) -> PathBuf {
     directory::retired_path(directory, unique, "stray")
 }
 
-/// Renames a log's directory to set it aside as a stray, or to restore it. Durable on return.
+/// Durably renames a log's directory, either to make it a stray (a log that is kept but not served)
+/// or to restore it.
 pub fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     disk::rename(from, to)?;
     to.parent().map_or(Ok(()), disk::sync_directory)
@@ -175,8 +180,8 @@ pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageErr
     directory::metadata_file(directory)?.sync()
 }
 
-/// A planned copy of the end of a log. Execute it without the partition's lock, while the log is
-/// not compacted.
+/// A prepared backup of the last records of a log. Execute it without the partition's lock. The log
+/// must not be compacted meanwhile.
 #[derive(Debug)]
 pub struct SuffixCopy {
     pub summary: Summary,
@@ -191,8 +196,8 @@ pub struct SuffixCopy {
 
 impl SuffixCopy {
     /// Durably copies the records to a new stray (a log that is kept but not served), named by
-    /// [`path_for`]. Until it is complete it is named like a deleted log, so a crash leaves no
-    /// partial stray.
+    /// [`path_for`]. Until the copy is complete, its directory is named like that of a deleted log,
+    /// so that a crash leaves no partial stray.
     pub fn execute(&self, unique: Uuid, description: &[u8]) -> Result<(), StorageError> {
         let partial = directory::retired_path(&self.directory, unique, "delete");
         if let Err(error) = self.write(&partial, description) {
@@ -216,7 +221,8 @@ impl SuffixCopy {
     }
 }
 
-/// Why the records of a stray (a log that was set aside) could not be appended to a log.
+/// Why the records of a stray (a log that is kept but not served) could not be appended to a live
+/// log.
 #[derive(Debug, thiserror::Error)]
 pub enum SpliceError {
     #[error(transparent)]
@@ -260,8 +266,8 @@ impl Log {
         Ok(SuffixCopy { summary, previous_epoch, directory, topic_id, parts })
     }
 
-    /// Appends the batches of a stray (a log that was set aside) with their original offsets and
-    /// leader epochs, and syncs the log.
+    /// Appends the batches of a stray (a log that is kept but not served) with their original
+    /// offsets and leader epochs, and syncs this log.
     pub fn append_stray(&mut self, stray: &Path, now_ms: i64) -> Result<(), SpliceError> {
         for segment in segments(stray)? {
             let mut scan = scan(stray, segment)?;

@@ -1,10 +1,11 @@
-//! The tail cache: the most recently appended batches of a log, held by reference count.
+//! The tail cache: an in-memory cache of a log's most recently appended batches, held by reference
+//! count.
 //!
-//! Followers and consumers that are caught up read from this cache and never touch the disk. All
-//! tails share one budget. The broker tracks the order of all appends, and evicts the oldest append
-//! of any partition when the budget is exceeded. An idle partition therefore loses its tail to busy
-//! ones, and a tail is always contiguous and ends at the log end offset. Entries are also evicted
-//! after a few seconds: the page cache serves lagging readers, and an idle broker frees its memory.
+//! Followers and consumers that are caught up read from this cache instead of the disk. The caches
+//! of all partitions share one memory limit. When it is exceeded, the broker evicts the oldest
+//! append of any partition, so busy partitions displace idle ones. Each cache is always contiguous
+//! and ends at the log end offset. Entries are also evicted after a few seconds, so that an idle
+//! broker frees its memory; the page cache serves lagging readers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -13,7 +14,8 @@ use bytes::Bytes;
 
 use crate::lock::lock;
 
-/// The memory overhead of an entry: its slots in two queues and a buffer header.
+/// The memory overhead in bytes of one cached append: its slots in the log's queue and the eviction
+/// queue, and a buffer header.
 const ENTRY_BYTES: usize = 128;
 /// How many of the newest cache entries a read searches linearly before it uses binary search.
 const RECENT_ENTRIES: usize = 16;
@@ -130,16 +132,16 @@ impl Tail {
         ring.count(self, sequence, cost);
     }
 
-    /// Returns the entries from the one that contains `offset` until `enough` returns true, or
-    /// `None` if the tail starts after `offset`.
+    /// Returns cached appends, starting with the one that contains `offset`, until `enough` returns
+    /// true. Returns `None` if the cache starts after `offset`.
     pub(crate) fn from(
         &self,
         offset: i64,
         mut enough: impl FnMut(&TailEntry) -> bool,
     ) -> Option<Vec<TailEntry>> {
         let entries = lock(&self.entries);
-        // An offset before the first entry may be in a gap or in an evicted batch. Only a disk read
-        // can tell which.
+        // Report a cache miss for an offset before the first cached batch. The offset may be in a
+        // gap or in an evicted batch, and only a disk read can distinguish the two.
         if entries.queue.front().is_none_or(|first| offset < first.base_offset) {
             return None;
         }

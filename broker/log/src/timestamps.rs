@@ -9,8 +9,8 @@ use crate::log::Log;
 use crate::read::ReadError;
 use crate::segment::{MaxTimestamp, Scanner, Segment};
 
-/// The number of segments that a lookup by timestamp scans. The second is needed if DeleteRecords
-/// has removed the matching records of the first.
+/// The maximum number of segments that a lookup by timestamp scans. A second segment is needed if
+/// DeleteRecords has removed the matching records of the first.
 const SEGMENTS_MAX: usize = 2;
 
 /// A record found by its timestamp.
@@ -94,10 +94,10 @@ impl Log {
         Ok(self.search(Target::Largest(scans), limit_offset))
     }
 
-    /// Returns a scanner for finding the segment's largest timestamp below `limit_offset`. It
-    /// starts at a time index entry before that offset, since earlier batches have smaller
-    /// timestamps, or at the log start offset if DeleteRecords may have removed that entry's
-    /// record.
+    /// Returns a scanner for finding the segment's largest timestamp below `limit_offset`. The scan
+    /// starts at a time index entry before that offset, because earlier batches have smaller
+    /// timestamps. If DeleteRecords may have removed that entry's record, the scan starts at the
+    /// log start offset instead.
     fn scan_to_max(
         &self,
         segment: &Segment,
@@ -105,8 +105,8 @@ impl Log {
         limit_offset: i64,
     ) -> Result<Scanner, ReadError> {
         let mut from = segment.base_offset;
-        // The index cannot be searched by offset, so step back in time exponentially until an entry
-        // is below `limit_offset`.
+        // The time index cannot be searched by offset, so look up exponentially earlier timestamps
+        // until an entry is below `limit_offset`.
         for exponent in 0..63 {
             let before = segment
                 .offset_before(&self.home, max.timestamp.saturating_sub((1 << exponent) - 1))?;

@@ -1,4 +1,4 @@
-//! The log's part in transactions: verification, markers and the last stable offset.
+//! Transaction support in the log: verification (KIP-890), markers and the last stable offset.
 
 use mutants::Mutant;
 use records::{BatchHeader, Marker};
@@ -9,8 +9,8 @@ use crate::log::Log;
 use crate::verification::{TransactionalWrite, VerificationGuard};
 
 impl Log {
-    /// The exclusive limit of `read_committed` consumers: every transaction that starts below it
-    /// has a replicated marker.
+    /// The last stable offset, below which `read_committed` consumers may read. Every transaction
+    /// that starts below it has a replicated marker.
     pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         let unstable = match self.producers_are_stale {
             true => Some(self.log_start_offset),
@@ -32,8 +32,9 @@ impl Log {
         self.producers.unstable.oldest_start_ms()
     }
 
-    /// Returns the verification guard with which a batch may open a transaction once the
-    /// coordinator has confirmed it, or `None` if the transaction is already open.
+    /// Starts verifying a transactional write (KIP-890). Returns the guard that the append must
+    /// present after the transaction coordinator has confirmed the transaction. Returns `None` if
+    /// the transaction is already open in this log.
     pub fn start_verification(
         &mut self,
         write: &TransactionalWrite,

@@ -1,8 +1,9 @@
-//! Removes records from the end of a log.
+//! Truncates records from the end of a log.
 //!
-//! A follower learns the high watermark one fetch late, so it cannot prove that a diverging tail
-//! was never committed. Such a tail is kept for a while in a `.truncated` file beside the segments,
-//! and so is a torn one.
+//! A follower receives the high watermark one fetch late, so it cannot be sure that the diverging
+//! records it truncates were never committed. They are therefore backed up for a while in a
+//! `.truncated` file next to the segments. Torn writes that recovery truncates are backed up in the
+//! same way.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -23,8 +24,9 @@ impl Log {
     /// `offset` is inside a batch or a gap.
     pub fn truncate_to(&mut self, offset: i64, reason: Reason) -> Result<i64, LogError> {
         if offset >= self.log_end_offset {
-            // Drop the epoch of a leader that appended nothing. The next leader lacks that epoch,
-            // so the two logs would otherwise be reported as diverging forever.
+            // No records need truncating, but drop any leader epoch in which nothing was appended.
+            // The new leader's log lacks that epoch, so the two logs would otherwise be reported as
+            // diverging forever.
             self.epochs_unwritten |= self.epochs.truncate_end(self.log_end_offset);
             self.write_epochs()?;
             return Ok(self.log_end_offset);
@@ -51,8 +53,9 @@ impl Log {
         Ok(end_offset)
     }
 
-    /// Moves everything from an unreadable batch on to `.truncated` files, or the whole log if that
-    /// batch cannot be located. Only for a replica outside the ISR and the ELR.
+    /// Truncates the log at the unreadable batch at `offset`, and moves the removed data to
+    /// `.truncated` files. Truncates the whole log if that batch cannot be located. Call it only
+    /// for a replica outside the ISR and the ELR.
     pub fn truncate_corrupt(&mut self, offset: i64) -> Result<i64, LogError> {
         let start_offset = self.log_start_offset;
         // Close the segment's files: if one was unlinked, refetched records written to it would be
@@ -174,8 +177,8 @@ impl Log {
         }
         if removal.reason().keeps_copy() && cut.position < self.segments[cut.segment].size {
             match self.copy_tail(cut) {
-                // Skip the backup of the torn tail: the log must open on a full disk, or retention
-                // could never free space.
+                // If the disk is full, truncate the torn write without a backup. The log must still
+                // open, or retention could never free space.
                 Err(error) if error.is_out_of_space() && removal.reason() == Reason::TornTail => {
                     tracing::warn!(%error, "no copy of the torn tail is kept");
                 }
@@ -193,8 +196,9 @@ impl Log {
         self.segments[cut.segment].truncate(&self.home, cut.position, removal)
     }
 
-    /// Backs up the segment's bytes after `cut` in a `.truncated` file. The backup is synced only
-    /// if those bytes were, which keeps syncs out of an ordinary failover.
+    /// Backs up the segment's bytes after the truncation point `cut` in a `.truncated` file. The
+    /// backup is synced only if it includes flushed records, so that an ordinary failover needs no
+    /// sync.
     fn copy_tail(&mut self, cut: Cut) -> Result<(), StorageError> {
         let (directory, segment) = (&self.home.directory, &self.segments[cut.segment]);
         let copy = self.next_tail_copy(cut.offset);

@@ -1,5 +1,5 @@
-//! The transactions that hold back the last stable offset: open ones, and those whose marker is not
-//! replicated.
+//! Tracks the transactions that limit the last stable offset: open ones, and those whose marker is
+//! not replicated yet.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -91,7 +91,8 @@ impl Validated {
     }
 
     /// Sets the highest sequence number at which a producer with no state in the log may start.
-    /// This keeps later batches from overtaking a rejected batch that the producer will retry.
+    /// After a producer's first batch was rejected, this prevents its later batches from being
+    /// appended before the retry.
     pub fn with_first_sequence(self, first_sequence: Option<i32>) -> Self {
         Self { first_sequence, ..self }
     }
@@ -169,12 +170,14 @@ impl Validator<'_> {
         Ok(must_rewrite.then_some(target))
     }
 
-    /// Whether a compressed batch is accepted on its header alone.
+    /// Whether a compressed batch can be accepted by validating only its header, without
+    /// decompressing the records.
     fn trusts(&self, header: &BatchHeader) -> bool {
         let is_valid = |timestamp| self.timestamp(header.timestamp_type(), timestamp).is_ok();
         !self.config.validate_compressed_records
             && !self.config.compact
-            // Distrust an impossible maximum timestamp: Sarama before 1.45.1 always sends -1.
+            // Validate the records if the header's maximum timestamp is impossible. The Sarama
+            // client before 1.45.1 always sends -1 there.
             && header.max_timestamp >= header.base_timestamp
             && is_valid(header.base_timestamp)
             && is_valid(header.max_timestamp)

@@ -12,8 +12,8 @@ use records::{BatchHeader, Marker};
 /// The maximum number of producers per log with a verification that has not yet led to an append.
 /// Beyond this the oldest is evicted.
 const PENDING_MAX: usize = 10_000;
-/// How long an unused verification is kept: longer than a verification takes, and than a producer
-/// waits before a retry.
+/// How long an unused transaction verification is kept. It must exceed both the duration of a
+/// verification and a producer's retry backoff.
 const PENDING_EXPIRATION_MS: i64 = 10 * 60 * 1000;
 
 /// A token for one verification (KIP-890) that a partition is part of a producer's transaction. It
@@ -36,8 +36,8 @@ pub struct TransactionalWrite {
 struct Pending {
     guard: VerificationGuard,
     producer_epoch: i16,
-    /// The sequence at which the producer must start, so that a later batch cannot overtake one
-    /// whose verification must be retried.
+    /// The sequence number at which the producer must start. It prevents a later batch from being
+    /// appended before a batch whose verification must be retried.
     first_sequence: i32,
     used_ms: i64,
 }
@@ -46,8 +46,8 @@ struct Pending {
 pub(crate) struct Verifications(BTreeMap<i64, Pending>);
 
 impl Verifications {
-    /// Starts or continues a verification. Returns the producer's existing guard, or else assigns
-    /// it the fresh guard `unused`.
+    /// Starts or continues the verification of a producer's transaction. Returns the producer's
+    /// existing guard if it has one. Otherwise stores and returns the new guard `unused`.
     pub(crate) fn start(
         &mut self,
         write: &TransactionalWrite,

@@ -1,10 +1,13 @@
-//! Fetch sessions (KIP-227): the partitions of one reader, so that the cost of a fetch depends on
-//! the partitions that changed, not on all that are assigned.
+//! Fetch sessions (KIP-227). A session stores the partitions of one consumer or follower, so that
+//! the cost of a fetch depends only on the partitions that changed.
 //!
-//! A fetch checks three kinds of partitions, in this order: those whose records did not fit into
-//! the last response, those that changed since, and those that were served or that the request
-//! names. So a partition that was left out comes first in the next fetch. The first partition gets
-//! one batch of any size, so a busy partition cannot starve another.
+//! A fetch reads partitions in this order:
+//! - Partitions whose records did not fit into the last response.
+//! - Partitions whose offsets changed since the last response.
+//! - Partitions that returned records in the last response, or that the request names.
+//!
+//! The first partition always gets one batch, whatever its size, so a busy partition cannot starve
+//! another.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
@@ -24,7 +27,8 @@ pub struct FetchParams {
     pub compacted_offset: i64,
 }
 
-/// One partition of a session. `K` identifies it, and `T` is the broker's data for it.
+/// One partition of a fetch session. `K` identifies the partition, and `T` is the broker's data for
+/// it.
 #[derive(Debug)]
 pub struct Entry<K, T> {
     pub key: K,
@@ -33,7 +37,8 @@ pub struct Entry<K, T> {
     /// The high watermark, last stable offset and log start offset of the last response.
     sent_offsets: Option<[i64; 3]>,
     is_suspended: bool,
-    /// The value of `Session::round` when this partition was last selected for checking.
+    /// The value of the counter `Session::round` when this partition was last selected for reading.
+    /// Prevents selecting the partition twice at once.
     round: u64,
 }
 
@@ -49,9 +54,9 @@ impl<K, T> Entry<K, T> {
         self.sent_offsets = Some(offsets);
     }
 
-    /// Skips this partition until a request names it again. A follower that has received records
-    /// may have to sync them before it reports its new position, and must not receive them again
-    /// meanwhile.
+    /// Excludes this partition from Fetch responses until a request names it again. A follower may
+    /// have to sync received records before it reports its new fetch offset, and must not be sent
+    /// the same records meanwhile.
     pub fn suspend(&mut self) {
         self.is_suspended = true;
     }
@@ -99,8 +104,8 @@ impl<K, T> Default for Session<K, T> {
 }
 
 impl<K: Clone + Eq + Hash, T> Session<K, T> {
-    /// Adds a partition or updates its fetch parameters, and makes it a candidate for this fetch.
-    /// Returns its index if it is new.
+    /// Adds a partition to the session or updates its fetch parameters, so that the current fetch
+    /// reads it. Returns the partition's index in the session if it was added.
     pub fn want(&mut self, key: K, wanted: FetchParams, host: impl FnOnce(&K) -> T) -> Option<u32> {
         if let Some(index) = self.by_key.get(&key) {
             let entry = self.entries.get_mut(index).expect("both maps name the same entries");
@@ -158,7 +163,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         }
     }
 
-    /// Checks this partition again in the next fetch, even if its offsets do not change.
+    /// Makes the next fetch read this partition again, even if its offsets do not change.
     pub fn recheck(&mut self, index: u32) {
         self.hot.push_back(index);
     }
@@ -167,7 +172,8 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         self.entries.get_mut(&index)
     }
 
-    /// The most partitions that the session has had, which determines its memory.
+    /// The largest number of partitions that the session has ever held, which determines its memory
+    /// use.
     pub fn peak_len(&self) -> usize {
         self.peak_len
     }

@@ -77,7 +77,8 @@ impl<S: Clone> SessionCache<S> {
         self.free_partitions += self.slots.remove(&id).map_or(0, |slot| slot.partitions);
     }
 
-    /// Records the size of a client's session. Removes it and returns false if it does not fit.
+    /// Updates the partition count of a client's fetch session. If that exceeds the partition limit
+    /// for all client sessions, removes the session and returns false.
     pub fn resize(&mut self, id: i32, partitions: usize) -> bool {
         let Some(slot) = self.slots.get_mut(&id) else { return false };
         let Some(free) = (self.free_partitions + slot.partitions).checked_sub(partitions) else {

@@ -1,9 +1,10 @@
 //! The leader's view of its followers: how far each has fetched, and which are in sync. The high
-//! watermark and ISR changes are derived from it.
+//! watermark and ISR changes are derived from this state.
 //!
-//! While an ISR change is pending, the leader uses the union of both sets (KIP-497's maximal ISR):
-//! a joining replica limits the high watermark at once, and a leaving one until the change is
-//! committed. So every member of the controller's ISR has every record below the high watermark.
+//! While an ISR change is pending, the leader uses the union of the committed and the proposed ISR
+//! (KIP-497's maximal ISR). A joining replica limits the high watermark immediately, and a leaving
+//! replica limits it until the change is committed. Every member of the controller's ISR therefore
+//! has every record below the high watermark.
 
 mod high_watermark;
 mod read_replica;
@@ -47,8 +48,9 @@ struct Follower {
     has_log_start: bool,
     compacted_offset: i64,
     broker_epoch: i64,
-    /// When the leader noticed that the follower is behind; `None` while it has every record. So a
-    /// follower of an idle partition never lags, however old its last fetch is.
+    /// The time at which the leader detected that the follower is behind; `None` while the follower
+    /// has every record. A follower of an idle partition therefore never counts as lagging, however
+    /// old its last fetch is.
     lagging_since_ms: Option<i64>,
     /// The leader's log end offset when the last fetch arrived.
     log_end_offset_at_fetch: i64,
@@ -56,8 +58,9 @@ struct Follower {
 
 const UNKNOWN_OFFSET: i64 = -1;
 
-/// The number of followers that must stop fetching before the leader resigns. A single one may have
-/// lost its own network, but with several the fault is most likely the leader's.
+/// The minimum number of followers that must stop fetching before the leader considers itself
+/// isolated and resigns. If only one stops, its own network may have failed. If several stop, the
+/// fault is most likely the leader's.
 const SILENT_FOLLOWERS_MIN: usize = 2;
 
 /// A broker's view of the other brokers at one moment, shared by all partitions.
@@ -68,16 +71,17 @@ pub struct Peers<'a> {
     /// The longest time from a dead broker's last Fetch request until the controller fences it. A
     /// broker that is still unfenced after this long without fetching must be alive.
     pub silence_max_ms: i64,
-    /// The broker session timeout. A follower that fetched within this time counts as connected. It
-    /// is at least one Fetch long poll shorter than `silence_max_ms`, so that when two followers
-    /// disconnect together, one cannot exceed `silence_max_ms` while the other still counts as
-    /// connected.
+    /// The broker session timeout. A follower that fetched within this time counts as connected.
+    /// The value is shorter than `silence_max_ms` by at least one Fetch long poll. Otherwise, if
+    /// two followers disconnected together, one could exceed `silence_max_ms` while the other still
+    /// counted as connected.
     pub session_ms: i64,
     /// Whether the cluster metadata keeps a record of past unclean leader elections.
     pub stores_proofs: bool,
     /// Whether a broker is active and registered with the given broker epoch (-1 matches any).
     pub is_active: &'a dyn Fn(BrokerId, i64) -> bool,
-    /// Given a broker id, returns the time since which that broker has sent no Fetch request here.
+    /// Given a broker id, returns the time since which this broker has received no Fetch request
+    /// from it.
     pub silent_since_ms: &'a dyn Fn(BrokerId) -> i64,
 }
 
@@ -159,13 +163,14 @@ impl Leader {
         }
     }
 
-    /// Whether the committed or the pending ISR has another replica. That replica has every record
-    /// below the high watermark, and can take over.
+    /// Whether the committed or the pending ISR contains a replica other than this leader. Such a
+    /// replica has every record below the high watermark, and can become the leader.
     pub fn has_successor(&self) -> bool {
         self.isr.iter().chain(self.pending.iter().flatten()).any(|id| *id != self.me)
     }
 
-    /// Whether the controller may have elected another replica without this leader's knowledge.
+    /// Whether another replica is electable (in the ISR or the ELR), so that the controller may
+    /// already have replaced this leader.
     pub fn may_be_replaced(&self) -> bool {
         let is_eligible = || self.elr.iter().any(|id| *id != self.me);
         self.has_successor() || is_eligible() && !mutants::active(Mutant::ForgetEligible)
@@ -185,9 +190,9 @@ impl Leader {
         self.followers.get(&broker).is_some_and(|it| it.state == ReplicaState::Offline)
     }
 
-    /// Records that the follower has all records below `fetch_offset`. Returns false, and changes
-    /// nothing, if the fetch has a stale broker epoch: a long poll may outlive the process that
-    /// sent it, and the records of that process may be lost. The same holds for an offline replica.
+    /// Records that the follower has all records below `fetch_offset`. Returns false and changes
+    /// nothing if the replica is offline or the fetch has a stale broker epoch. A long poll can
+    /// outlive the follower process that sent it, and that process's records may have been lost.
     pub fn fetched(
         &mut self,
         broker: BrokerId,
@@ -230,8 +235,8 @@ impl Leader {
         }
     }
 
-    /// How far every assigned follower other than `except` has compacted its log, whether it is in
-    /// sync or not.
+    /// The lowest offset up to which a follower has compacted its log. Covers all assigned
+    /// followers except `except`, including those outside the ISR.
     pub fn followers_compacted_offset(&self, except: Option<BrokerId>) -> i64 {
         let others = self.followers.iter().filter(|(id, _)| Some(**id) != except);
         others.map(|(_, it)| it.compacted_offset).min().unwrap_or(i64::MAX)
@@ -249,8 +254,8 @@ impl Leader {
             return IsrChange::Nothing;
         }
         let partitioned_followers = self.partitioned_followers(min_isr, peers);
-        // The brokers that join or leave the ISR. The ISR is not copied up front: a broker may run
-        // this for 100,000 partitions every few seconds, and usually nothing changes.
+        // Collect only the brokers that join or leave the ISR, instead of copying the ISR. A broker
+        // may run this check for 100,000 partitions every few seconds, and usually nothing changes.
         let mut changing: Vec<BrokerId> = Vec::new();
         let mut waits = false;
         for (id, follower) in &mut self.followers {
@@ -274,8 +279,9 @@ impl Leader {
             }
         }
         // After an unclean election, propose the ISR even if it is unchanged, to clear the
-        // `recovering` flag. But if the metadata does not record unclean elections, wait until a
-        // follower joins the ISR, because only that flag tells followers about the election.
+        // partition's `recovering` flag. The exception is when the metadata keeps no record of
+        // unclean elections. The flag is then the only way for followers to detect the election, so
+        // keep it until a follower joins the ISR.
         let has_recovered = self.recovering
             && (peers.stores_proofs || self.followers.is_empty())
             && !mutants::active(Mutant::KeepAcceptedLoss);
@@ -294,17 +300,19 @@ impl Leader {
         self.followers.iter().any(lacks)
     }
 
-    /// The ISR without this leader; `None` if no other replica is in sync, or a change is pending.
+    /// The ISR that this leader proposes in order to resign: the current ISR without itself. `None`
+    /// if no other replica is in sync, or if an ISR change is pending.
     pub(crate) fn resignation(&self) -> Option<BTreeSet<BrokerId>> {
         let others: BTreeSet<BrokerId> =
             self.isr.iter().copied().filter(|id| *id != self.me).collect();
         (self.pending.is_none() && !others.is_empty()).then_some(others)
     }
 
-    /// The followers to remove from the ISR because they are partitioned from this leader: they are
-    /// active in the metadata but have stopped fetching, while another follower still fetches.
-    /// Empty if the ISR would become too small; they then leave after the lag time
-    /// (`docs/internals/decisions/015-isolated-leaders.md`).
+    /// Returns the followers to remove from the ISR because a network partition separates them from
+    /// this leader. Such followers are active in the metadata but have stopped fetching, while
+    /// another follower still fetches. Returns none if the ISR would fall below `min_isr`; they
+    /// then leave after `replica.lag.time.max.ms`. See
+    /// `docs/internals/decisions/015-isolated-leaders.md`.
     fn partitioned_followers(&self, min_isr: usize, peers: &Peers<'_>) -> Vec<BrokerId> {
         let is_silent = |id: &BrokerId| peers.is_silent(*id, self.since_ms);
         let is_member = |id: &BrokerId| self.isr.contains(id);
@@ -317,9 +325,11 @@ impl Leader {
         if may_leave { silent } else { Vec::new() }
     }
 
-    /// The new ISR with which an isolated leader gives up its leadership: the active members other
-    /// than itself. `None` unless all active followers, and at least two, have stopped fetching, or
-    /// if that ISR would be too small (`docs/internals/decisions/015-isolated-leaders.md`).
+    /// Returns the ISR that an isolated leader proposes in order to give up its leadership: the
+    /// other ISR members whose brokers are active. A leader is isolated if it has at least two
+    /// active followers and all of them have stopped fetching. Returns `None` if the leader is not
+    /// isolated, or if the new ISR would be below `min_isr`. See
+    /// `docs/internals/decisions/015-isolated-leaders.md`.
     pub(crate) fn handover(&self, min_isr: usize, peers: &Peers<'_>) -> Option<BTreeSet<BrokerId>> {
         let is_silent = |id: BrokerId| peers.is_silent(id, self.since_ms);
         if self.active(peers).count() < SILENT_FOLLOWERS_MIN || !self.active(peers).all(is_silent) {
@@ -349,8 +359,8 @@ impl Leader {
         self.pending = Some(isr);
     }
 
-    /// Clears a proposal that the controller has rejected, so that only the committed ISR counts.
-    /// If the response was lost, the proposal may be committed and must stay pending.
+    /// Clears a pending ISR change that the controller has rejected. Do not call this if the
+    /// controller's response was lost, because the change may have been committed.
     pub fn withdraw(&mut self) {
         self.pending = None;
     }
@@ -362,8 +372,9 @@ impl Leader {
 }
 
 impl Follower {
-    /// Whether the follower may join the ISR. It must also have deleted its records below the
-    /// leader's log start offset: they may have diverged, and it would serve them if elected.
+    /// Whether the follower may join the ISR. Besides catching up, it must have deleted its records
+    /// below the leader's log start offset. Those records may differ from the leader's, and the
+    /// follower would serve them if elected.
     fn has_caught_up(&self, high_watermark: i64, epoch_start_offset: i64) -> bool {
         self.has_log_start && self.log_end_offset >= high_watermark.max(epoch_start_offset)
     }

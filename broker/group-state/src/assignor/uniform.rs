@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::GroupSpec;
 use crate::{PartitionId, Partitions};
 
-/// The maximum number of balancing rounds. Several can be needed, because balancing one pool can
-/// unbalance another. Stopping early leaves a valid but less even assignment.
+/// The maximum number of balancing passes. Several can be needed, because balancing one pool
+/// (topics with the same subscribers) can unbalance another. Stopping early leaves a valid but less
+/// even assignment.
 const ROUNDS_MAX: usize = 32;
 
 struct Pool {

@@ -1,8 +1,9 @@
-//! Serves members that use the classic protocol within a consumer group, during a migration.
+//! Serves members that use the classic protocol within a consumer group (KIP-848), during a
+//! migration.
 //!
-//! JoinGroup is one step of reconciliation, and SyncGroup returns its result. The member epoch is
-//! the generation. No member is the leader, and Heartbeat asks a member to rejoin when it can take
-//! another step.
+//! Each JoinGroup advances the member's reconciliation by one step, and SyncGroup returns the
+//! resulting assignment. The member epoch serves as the generation id. No member is the group
+//! leader. A Heartbeat response tells a member to rejoin when its reconciliation can advance.
 
 use coordinator_state::Cluster;
 
@@ -119,8 +120,8 @@ impl ConsumerGroup {
         let id = &sync.member_id;
         let classic =
             self.classic_member(id, sync.group_instance_id.as_ref(), sync.generation_id)?;
-        // Accept any of the member's protocols: if it joined before the upgrade to a consumer
-        // group, it uses the one that the classic group selected.
+        // Accept any protocol that the member supports, not only its preferred one. A member that
+        // joined before the group was upgraded uses the protocol that the classic group selected.
         let protocol = (classic.protocols.iter())
             .find(|it| sync.protocol_name.as_ref().is_none_or(|name| *name == it.name))
             .filter(|_| sync.protocol_type.as_deref().is_none_or(|it| it == CONSUMER))

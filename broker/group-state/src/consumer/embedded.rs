@@ -14,8 +14,9 @@ use crate::records::{encode, name, string};
 use crate::reply::GroupError;
 use crate::{Name, Partitions, TopicNames, by_topic};
 
-/// Client assignors whose user data in assignments can be dropped when a classic group is upgraded.
-/// They do not need it, but librdkafka copies it there from the subscription.
+/// The client-side assignors that need no user data in their assignments, so that an upgrade of a
+/// classic group can drop it. Such user data exists only because librdkafka copies it from the
+/// subscription.
 const BUILT_IN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 pub(super) struct Subscription {
@@ -59,7 +60,8 @@ pub(super) fn assignment(
     Ok(by_id(decoded.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions)), cluster))
 }
 
-/// Encodes an assignment in the version of the member's subscription.
+/// Encodes an assignment for a classic consumer, in the consumer protocol version that its
+/// subscription used.
 pub(super) fn encode_assignment(
     assigned: &Owned,
     subscription: &[u8],

@@ -22,7 +22,8 @@ pub(super) struct Journal {
     open: Batch,
     /// The batches of group changes that are not replicated yet. Only the first is being written.
     batches: VecDeque<Batch>,
-    /// The write in flight has exceeded `offsets.commit.timeout.ms`. It may still succeed.
+    /// Whether the write in flight has exceeded `offsets.commit.timeout.ms`. The write may still
+    /// succeed.
     is_overdue: bool,
 }
 

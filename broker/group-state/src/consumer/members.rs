@@ -59,8 +59,9 @@ impl ConsumerGroup {
         let old = old.cloned().unwrap_or_default();
         let (topics_changed, pattern_changed) =
             (old.topics != new.topics, old.pattern != new.pattern);
-        // A changed regular expression bumps the group epoch now only if the topics that match the
-        // old or the new one are known. Otherwise the bump comes when the new one is evaluated.
+        // If the subscription regex changed, bump the group epoch here only if the old or the new
+        // regex has already been resolved to topics. Otherwise the epoch is bumped when the new
+        // regex is resolved.
         let matches_changed = pattern_changed
             && (self.state.matched_topics(&old).is_some()
                 || self.state.matched_topics(&new).is_some());
@@ -123,8 +124,9 @@ impl ConsumerGroup {
         self.change(Change::Member(id.clone(), None));
     }
 
-    /// Called after a load. Deletes assignments and regular expressions that belong to no member,
-    /// which skipped unreadable records can leave behind, and starts the members' sessions.
+    /// Called after the group is loaded from the log. Starts the members' session timers. Also
+    /// deletes assignments and regular expressions that belong to no member; these can exist if the
+    /// load skipped unreadable records.
     pub(crate) fn loaded(&mut self, context: &mut Context, cluster: &dyn Cluster) {
         let state = &self.state;
         let assigned = state.currents.keys().chain(state.targets.keys());

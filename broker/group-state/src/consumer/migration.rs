@@ -17,8 +17,8 @@ use crate::reply::GroupError;
 use crate::request::Request;
 use crate::{Name, Partitions, Record, ReplyToken, records, subscription};
 
-/// A conversion to a classic group that is not replicated yet. The consumer group does not change
-/// meanwhile.
+/// A pending downgrade of a consumer group to a classic group. The consumer group does not change
+/// until the downgrade's records are replicated.
 #[derive(Debug)]
 pub(crate) struct Downgrade {
     pub(crate) classic: Box<Group>,
@@ -27,7 +27,8 @@ pub(crate) struct Downgrade {
 }
 
 impl ConsumerGroup {
-    /// Creates a consumer group. If `classic` is given, the first write replaces that group.
+    /// Creates a consumer group. If `classic` is given, that classic group is upgraded: the new
+    /// group's first write deletes its record.
     pub(crate) fn create(
         id: &Name,
         classic: Option<&Group>,
@@ -56,8 +57,8 @@ impl ConsumerGroup {
         Ok(group)
     }
 
-    /// Whether the classic group is stable and has assigned every subscribed partition. Even a
-    /// stable group lacks the partitions that its leader has not discovered yet.
+    /// Whether the classic group is stable and has assigned every subscribed partition. Being
+    /// stable is not enough, because the group leader's metadata may lack new partitions.
     fn is_fully_assigned(&self, classic: &Group, cluster: &dyn Cluster) -> bool {
         let topics = self.state.topics.keys().filter_map(|name| cluster.topic(name));
         let partitions: usize = topics.map(|topic| topic.partitions as usize).sum();
@@ -70,7 +71,8 @@ impl ConsumerGroup {
         let assignor = classic.protocol_name.as_deref().unwrap_or_default();
         let mut adopted = Vec::new();
         let mut taken = Partitions::new();
-        // Skip new members: they have no partitions and may not know their ids, so they rejoin.
+        // Do not carry new members over to the consumer group. They own no partitions and may not
+        // have received their member ids, so they can simply rejoin.
         for member in classic.members.values().filter(|member| !member.is_new) {
             let subscription = (member.protocols.first())
                 .and_then(|protocol| embedded::subscription(&protocol.metadata, cluster))
@@ -81,8 +83,9 @@ impl ConsumerGroup {
         }
         let epoch = classic.generation_id;
         for (member, subscription, target) in adopted {
-            // Also keep the partitions that the member reports as owned: during a cooperative
-            // rebalance, they may be in no assignment.
+            // Also assign the member the partitions that its subscription reports as owned. During
+            // a cooperative rebalance, a member can still own partitions that are missing from
+            // every assignment.
             let claimed = subscription.owned.iter().filter(|partition| taken.insert(**partition));
             let assigned = target.iter().chain(claimed).map(|it| (*it, epoch)).collect();
             let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
@@ -107,8 +110,9 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Converts the group to a classic group, as part of the operation in progress, if that
-    /// operation leaves only classic members.
+    /// Downgrades the group to a classic group if the request or timeout being handled leaves only
+    /// classic members. The downgrade is written together with the changes of that request or
+    /// timeout.
     pub(crate) fn downgrade_if_all_classic(&mut self, context: &Context, cluster: &dyn Cluster) {
         let (config, members) = (&context.config, self.state.members.len());
         let is_wanted = self.has_open_changes()
@@ -121,8 +125,8 @@ impl ConsumerGroup {
         let Some(mut classic) = self.to_classic(context, cluster) else { return };
         let assignments: BTreeMap<Name, Bytes> =
             classic.members.values().map(|it| (it.id.clone(), it.assignment.clone())).collect();
-        // Write the group record without a leader, so that a coordinator that loads it after a
-        // failover also starts a rebalance.
+        // Write the classic group's record without a leader. A coordinator that loads such a record
+        // after a failover starts a rebalance, which must follow every downgrade.
         let leader = classic.leader.take();
         let mut batch = self.tombstones();
         batch.push(records::group_metadata(&classic, &assignments));
@@ -170,8 +174,8 @@ impl ConsumerGroup {
         }
         group.protocol_name = Some(group.vote()?);
         group.subscribed_topics = subscription::topics(&group);
-        // Start with a rebalance, so that a member learns that it is the group leader. Only the
-        // leader watches for new partitions.
+        // Start the downgraded group with a rebalance, so that one member is told that it is the
+        // group leader. In the classic protocol, only the leader watches for new partitions.
         group.state = State::PreparingRebalance;
         Some(group)
     }

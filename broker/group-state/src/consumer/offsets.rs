@@ -38,8 +38,8 @@ impl ConsumerGroup {
         if epoch > current.epoch {
             return Err(stale(knows_epochs));
         }
-        // A commit can race with the heartbeat that advances the epoch. It is valid if the member
-        // has owned the partitions since the epoch that it names (KIP-1251).
+        // An offset commit can race with the heartbeat that bumps the member epoch. Accept an older
+        // epoch if the member has owned the committed partitions since that epoch (KIP-1251).
         let partitions = commit.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter(|it| it.exists).map(|it| (topic.topic_id, it.partition))
         });
@@ -51,10 +51,10 @@ impl ConsumerGroup {
         if unowned.is_empty() {
             return Ok(None);
         }
-        // If the member was assigned a topic that was since deleted, reject its commits for all
-        // partitions that it does not own. Any of those commits may be meant for the deleted topic:
-        // clients commit by name (or look up the id when sending), and the group does not store the
-        // names of deleted topics.
+        // If one of the member's assigned topics was deleted, reject the member's commits for all
+        // partitions that it does not own. Such a commit may be meant for the deleted topic,
+        // because clients commit by topic name (or look up the id when sending). The check cannot
+        // be narrower, because the group does not store the names of deleted topics.
         let revoked_epoch = self.deleted_topic_epochs.get(&commit.member_id);
         if revoked_epoch.is_some_and(|it| epoch <= *it) || current.has_deleted_topic(cluster) {
             return Ok(Some(RejectedPartitions { partitions: unowned, error: lost(knows_epochs) }));
@@ -78,9 +78,9 @@ impl ConsumerGroup {
             || self.state.resolved.len() < self.state.patterns.len()
     }
 
-    /// When the retention period of an offset started; `None` while it cannot expire. In an empty
-    /// group it starts no earlier than when the last member left, so that a restart of all members
-    /// does not expire the offsets of an idle topic.
+    /// The time at which an offset's retention period started, or `None` if the offset cannot
+    /// expire yet. In an empty group the period starts no earlier than the last member's departure.
+    /// Otherwise a restart of all members would expire the offsets of an idle topic.
     pub(crate) fn retention_start_ms(&self, topic: &str, committed_ms: i64) -> Option<i64> {
         let emptied_ms = self.member_removed_ms.filter(|_| self.is_empty());
         (self.is_replicated() && !self.is_subscribed_to(topic))
@@ -92,12 +92,12 @@ fn stale(knows_epochs: bool) -> GroupError {
     if knows_epochs { GroupError::StaleMemberEpoch } else { GroupError::IllegalGeneration }
 }
 
-/// Returns an error that makes the client give up an offset commit instead of retrying it.
+/// Returns an error that makes the client abandon an offset commit instead of retrying it.
 ///
-/// In the consumer protocol that is UNKNOWN_MEMBER_ID: librdkafka and the Java client fail the
+/// In the consumer protocol the error is UNKNOWN_MEMBER_ID: librdkafka and the Java client fail the
 /// commit and stay in the group. Otherwise it is ILLEGAL_GENERATION, which makes a classic member
-/// rejoin and aborts a transaction. After STALE_MEMBER_EPOCH (librdkafka) or
-/// UNKNOWN_TOPIC_OR_PARTITION (Java), the client would retry in its next epoch, and succeed.
+/// rejoin and aborts a transaction. STALE_MEMBER_EPOCH (librdkafka) and UNKNOWN_TOPIC_OR_PARTITION
+/// (Java) are unsuitable, because the client would retry in its next epoch and succeed.
 fn lost(knows_epochs: bool) -> GroupError {
     if knows_epochs { GroupError::UnknownMemberId } else { GroupError::IllegalGeneration }
 }

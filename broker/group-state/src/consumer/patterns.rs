@@ -69,7 +69,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Deletes a regular expression unless a member still uses it.
+    /// Deletes the stored list of topics that match a subscription regex, unless a member still
+    /// uses the regex.
     pub(super) fn release_pattern(&mut self, pattern: Option<Name>) {
         let Some(pattern) = pattern.filter(|it| !self.state.patterns.contains_key(it)) else {
             return;

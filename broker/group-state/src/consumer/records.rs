@@ -225,8 +225,8 @@ fn current(value: CurrentValue) -> Arc<Current> {
         progress: match value.state {
             0 => Progress::Stable,
             2 => Progress::Unreleased,
-            // An unknown state is also read as `Unrevoked`, so the member keeps its partitions
-            // until it reports what it owns.
+            // Treat state 1 and any unknown state as `Unrevoked` (revocation pending), so that the
+            // member keeps its partitions until it reports which ones it owns.
             _ => Progress::Unrevoked,
         },
         assigned: owned(&value.assigned_partitions),

@@ -13,7 +13,8 @@ use coordinator_state::Cluster;
 use crate::request::Protocol;
 use crate::{Name, PartitionId, Partitions, TopicNames, by_topic};
 
-/// The epoch of a group before its first assignment. Member epoch 0 is reserved for joining.
+/// The epoch of a group before its first assignment. It is 1 because member epoch 0 means that a
+/// member is joining.
 const INITIAL_EPOCH: i32 = 1;
 
 /// A change to a consumer group's state, stored as one `__consumer_offsets` record. `None` is a
@@ -226,7 +227,7 @@ impl GroupState {
         current.progress == Progress::Stable && current.epoch == self.assignment_epoch()
     }
 
-    /// Whether every member has its part of an up-to-date target assignment.
+    /// Whether the target assignment is up to date and every member has reconciled to it.
     pub(super) fn is_stable(&self) -> bool {
         self.epoch() <= self.assignment_epoch()
             && self.members.keys().all(|id| self.is_reconciled(id))

@@ -1,4 +1,5 @@
-//! The test environment of a shard: a log, a clock, and clients that track their responses.
+//! The environment of the group coordinator's property tests: a simulated log, a clock, and clients
+//! that track their responses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,7 +17,7 @@ use crate::*;
 
 const PROTOCOLS: [&str; 3] = ["range", "roundrobin", "sticky"];
 
-/// A shard with its simulated log, clock and clients.
+/// The group coordinator under test, with its simulated log, clock and clients.
 pub(super) struct World {
     coordinator: Coordinator,
     log: Vec<Record>,
@@ -93,7 +94,8 @@ impl World {
         world
     }
 
-    /// Runs one step of the shard at the current time, and checks its effects.
+    /// Calls `step` on the coordinator at the current simulated time, and checks the replies and
+    /// writes that it returns.
     fn step_shard(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> Effects) {
         let cluster = self.cluster();
         let moment = self.moment(&cluster);
@@ -202,7 +204,8 @@ impl World {
         self.request_as(&group_id, &member_id, None, request);
     }
 
-    /// All known members of the group rejoin, wait for the rebalance, and sync.
+    /// Runs a full rebalance: every known member of the group sends JoinGroup, waits for the
+    /// response, and sends SyncGroup.
     fn rebalance_all(&mut self, group_id: &Name) {
         for act in [super::Action::Rejoin { protocols: 7 }, super::Action::Sync] {
             for member in self.members.clone() {
@@ -237,7 +240,8 @@ impl World {
 
     fn sync(&mut self, member: Member) {
         let Member { group_id, member_id, instance_id, generation_id } = member;
-        // Every assignment is unique, and deliberately omits one member.
+        // Build an assignment whose bytes are unique to this request. Omit one member on purpose,
+        // to cover members that the leader assigns nothing.
         let members = self.members.iter().filter(|other| other.group_id == group_id).skip(1);
         let share = |other: &Member| {
             (other.member_id.clone(), Bytes::from(format!("{}:{}", self.tokens, other.member_id)))
@@ -258,7 +262,8 @@ impl World {
     fn commit(&mut self, member: Member, partition: i32, retention_ms: Option<i64>) {
         let Member { group_id, member_id, instance_id, generation_id } = member;
         let offset = self.tokens as i64;
-        // Use OffsetCommit version 4 to request a retention time. It carries no leader epoch.
+        // A retention time requires OffsetCommit version 4 or lower, which has no leader epoch
+        // field.
         let (leader_epoch, api_version) = if retention_ms.is_some() { (-1, 4) } else { (1, 10) };
         if retention_ms.is_none() {
             self.committed_in.insert(offset, self.topic_id);
@@ -470,7 +475,7 @@ impl World {
         }
     }
 
-    /// Compares the shard with one that is loaded from its log.
+    /// Asserts that replaying the log into a new coordinator gives the state of the running one.
     pub(super) fn check_replay(&self) {
         let (loaded, effects) = self.load();
         assert_eq!(effects, Effects::default(), "what was written is within bounds");
@@ -491,7 +496,7 @@ impl World {
     }
 }
 
-/// The fields of a group that its record stores.
+/// The fields of a group that are persisted in its `__consumer_offsets` record.
 fn durable(group: &Group) -> impl PartialEq + std::fmt::Debug {
     let protocol_name = group.protocol_name.clone().unwrap_or_default();
     let members = group.members.values().map(|member| {

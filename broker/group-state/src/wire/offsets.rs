@@ -1,8 +1,8 @@
-//! OffsetCommit, OffsetFetch and OffsetDelete.
+//! Converts OffsetCommit, OffsetFetch and OffsetDelete messages for the group coordinator.
 //!
-//! Only the broker knows whether a topic exists, what its id or name is, and whether the client is
-//! authorized for it. So the broker passes a `resolve` function. Topics that it rejects are
-//! returned as ready-made response entries, and never reach the shard.
+//! The broker passes a `resolve` function, which checks that a topic exists, looks up its id or
+//! name, and authorizes the client. Topics that `resolve` rejects are returned as complete response
+//! entries, and never reach the coordinator.
 
 use coordinator_state::{Batch, Topic};
 use kafka::messages::offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
@@ -98,9 +98,9 @@ pub fn commit_offsets_response(
 /// One group of an OffsetFetch.
 #[derive(Clone, Debug)]
 pub struct FetchGroup {
-    /// The request for the group's shard.
+    /// The request to send to the group's coordinator.
     pub request: FetchOffsets,
-    /// The response entries of the topics that `resolve` rejected.
+    /// The error entries for topics that the broker rejected as unknown or unauthorized.
     pub rejected: Vec<OffsetFetchResponseTopics>,
 }
 
@@ -292,7 +292,8 @@ pub fn delete_offsets_response(
                 .collect(),
         }
     }));
-    // Sort to merge the entries of each topic: clients look it up by name, so it must appear once.
+    // Sort by name so that the entries of each topic can be merged. Clients look topics up by name,
+    // so each topic must appear only once.
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     topics.dedup_by(|next, first| {
         let is_same = next.name == first.name;

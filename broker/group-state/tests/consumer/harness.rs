@@ -27,7 +27,8 @@ pub(crate) struct Harness {
 }
 
 impl Harness {
-    /// Creates a shard with one topic of four partitions, and no rebalance or assignment delay.
+    /// Creates a coordinator whose cluster has one topic of four partitions. Rebalances and
+    /// assignments are not delayed.
     pub(crate) fn new() -> Self {
         Self::with(|_| {})
     }
@@ -105,7 +106,7 @@ impl Harness {
         self.step(Shard::tick);
     }
 
-    /// Moves the shard to another broker. The writes in flight are lost.
+    /// Simulates a coordinator failover to another broker. The writes in flight are lost.
     pub(crate) fn fail_over(&mut self) {
         let mut shard = Coordinator::new(self.config.clone());
         for write in &self.log {

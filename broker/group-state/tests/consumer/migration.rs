@@ -9,8 +9,8 @@ use super::requests::*;
 
 const REJOIN: Reply = Reply::Heartbeat(Err(GroupError::RebalanceInProgress));
 
-/// Joins and syncs; as the leader, the member assigns `own` to itself. Returns its id, generation
-/// and partitions.
+/// Sends JoinGroup and SyncGroup for a classic member. If the member is the leader, it assigns
+/// `own` to itself. Returns its member id, generation and partitions.
 pub(crate) fn rebalance(it: &mut Harness, join: Join, own: Bytes) -> (Name, i32, Vec<i32>) {
     let Reply::Join(reply) = it.call(Request::Join(join)) else { panic!("wrong reply") };
     let (id, generation) = (reply.member_id, reply.result.unwrap().generation_id);

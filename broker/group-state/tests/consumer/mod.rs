@@ -1,4 +1,5 @@
-//! Consumer groups and transactional offsets, through the public interface of a shard.
+//! Tests of consumer groups and transactional offsets, through the group coordinator's public
+//! interface.
 
 mod harness;
 mod heartbeats;

@@ -1,7 +1,8 @@
-//! Clients of both protocols under lost responses, failed writes, failovers and compaction.
+//! A randomized test that runs clients of both group protocols under lost responses, failed writes,
+//! failovers and compaction.
 //!
-//! No partition ever has two owners. Without faults every partition gets an owner, and the log
-//! matches the memory.
+//! It checks that no partition ever has two owners. Without faults, every partition must get an
+//! owner, and the log must match the coordinator's in-memory state.
 
 use group_state::request::{
     ConsumerHeartbeat, Join, LEAVE_EPOCH, Leave, LeavingMember, STATIC_LEAVE_EPOCH,

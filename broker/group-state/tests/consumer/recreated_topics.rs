@@ -43,13 +43,15 @@ fn a_member_commits_to_a_recreated_topic_only_once_it_is_assigned() {
     recreate(&mut it);
     assert_eq!(it.commit(by_name("a", epoch, 5)), Err(GroupError::UnknownMemberId));
 
-    // The member is told to revoke the old topic.
+    // The heartbeat returns an empty assignment, which tells the member to revoke the deleted
+    // topic's partitions.
     assert_eq!(it.heartbeat(beat("a", epoch, &ALL)), Ok((epoch, vec![])));
     it.fail_over();
     assert_eq!(it.commit(by_name("a", epoch, 5)), Err(GroupError::UnknownMemberId));
     assert_eq!(it.commit(within(1, by_name("a", epoch, 5))), Err(GroupError::IllegalGeneration));
 
-    // A commit that arrives after the revocation must not be retried with the new epoch.
+    // The member acknowledges the revocation. A late commit for the deleted topic must then get an
+    // error that the client does not retry in its new epoch.
     assert_eq!(it.heartbeat(beat("a", epoch, &[])), Ok((epoch + 1, ALL.into())));
     assert_eq!(it.commit(by_name("a", epoch, 5)), Err(GroupError::UnknownMemberId));
     assert_eq!(new_topic_offset(&mut it), -1);

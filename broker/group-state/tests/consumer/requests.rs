@@ -46,7 +46,8 @@ pub(crate) fn visible(topics: &'static [&'static str]) -> TopicSearch {
     }))
 }
 
-/// A JoinGroup request in version 3, which needs no second request for the member id.
+/// Builds a JoinGroup request in version 3, in which a new member joins without first requesting a
+/// member id.
 pub(crate) fn join(member_id: &str, owned: &[i32]) -> Join {
     let owned = consumer_protocol_subscription::TopicPartition {
         topic: TOPIC.into(),

@@ -1,5 +1,5 @@
-//! The part of a cleaning that runs without the partition's lock: maps the keys of the dirty
-//! section, and copies segments without their superseded records.
+//! The part of log compaction that runs without the partition's lock: it builds the offset map of
+//! the dirty section, and copies segments without their superseded records.
 
 use std::ops::{ControlFlow, Range};
 
@@ -16,8 +16,8 @@ use crate::segment::{AppendFailure, Scanner, Segment, gap_before};
 /// The size of the write buffer for a cleaned segment.
 const WRITE_BYTES: usize = 512 * 1024;
 
-/// Called for every block read or written. It may throttle
-/// (`log.cleaner.io.max.bytes.per.second`) or cancel.
+/// A callback that the cleaner calls with the size of every block that it reads or writes. The
+/// callback can throttle the cleaner (`log.cleaner.io.max.bytes.per.second`) or cancel it.
 type Progress<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
 
 /// One run of the log cleaner over a log, while it is in progress.
@@ -31,7 +31,8 @@ pub struct Cleaning<'a> {
     pub(super) end_offset: i64,
     /// The offset at which the cleaned segment that is being written must end.
     pub(super) segment_end_offset: i64,
-    /// The tombstones and markers that were removed so far are below this offset.
+    /// An exclusive upper bound on the offsets of the tombstones and transaction markers that this
+    /// cleaner run has removed.
     pub(super) purged_offset: i64,
     pub statistics: CleanStatistics,
 }
@@ -241,8 +242,9 @@ fn step(progress: Progress<'_>, bytes: usize) -> Result<(), CleanError> {
     }
 }
 
-/// Reads the batches of a segment that is being cleaned. Corruption and gaps are errors: a corrupt
-/// key must not supersede another one, and merging segments must not hide a gap.
+/// Reads the batches of a segment that is being compacted. A corrupt batch is an error, because a
+/// corrupt key could supersede a valid record. An offset gap is an error, because merging segments
+/// would hide the lost records.
 struct Batches<'a> {
     source: &'a Source,
     scan: Scanner,

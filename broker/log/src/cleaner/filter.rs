@@ -1,4 +1,4 @@
-//! Which records, batches and markers survive a cleaning.
+//! Decides which records, batches and transaction markers log compaction retains.
 
 use bytes::Bytes;
 use mutants::Mutant;
@@ -86,9 +86,9 @@ impl Cleaning<'_> {
         Ok((!is_removed).then_some(batch))
     }
 
-    /// Records in `purged_offset` that a tombstone or marker below `offset` was removed. Rounds up
-    /// to the offset that all replicas have compacted, so that most cleaner runs have to persist
-    /// `purged_offset` only once.
+    /// Raises `purged_offset`, the upper bound on removed tombstones and markers, after one below
+    /// `offset` was removed. The bound is rounded up to the offset that all replicas have
+    /// compacted, so that most cleaner runs persist it only once.
     fn note_purged(&mut self, offset: i64) {
         let compacted = self.plan.cleanable.first_dirty_offset.min(self.plan.removal_bound);
         self.purged_offset = self.purged_offset.max(offset).max(compacted);

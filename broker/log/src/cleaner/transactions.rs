@@ -15,7 +15,8 @@ const WINDOW_OFFSETS: i64 = 1 << 18;
 pub(super) struct Transactions {
     lookup: AbortLookup,
     window: Range<i64>,
-    /// The aborts that overlap `window`, by producer id and marker offset.
+    /// The aborted transactions that overlap the offset range `window`, keyed by producer id and
+    /// marker offset.
     aborted: BTreeMap<(i64, i64), AbortedTransaction>,
     /// Producers with a transactional batch since their last marker.
     open: BTreeSet<i64>,

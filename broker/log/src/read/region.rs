@@ -16,11 +16,12 @@ const REGION_BYTES_MIN: usize = 64 << 10;
 const SEARCH_BYTES: usize = 4096 + HEADER_BYTES;
 
 impl ColdRead {
-    /// The file and byte range for a zero-copy send. The range starts with a whole batch, may end
-    /// inside one, and does not reach the limit offset. No CRC is checked.
+    /// Returns the file and byte range for a zero-copy send. The range starts with a whole batch,
+    /// may end inside one, and excludes batches at or above the read's limit offset. No CRC is
+    /// checked.
     ///
-    /// `None` if the read is small, if either end is not in the page cache, or if anything is
-    /// irregular. [`Self::execute`] handles all of these.
+    /// Returns `None` if the read is small, if either end of the range is not in the page cache, or
+    /// after an offset gap or any error. The caller then falls back to [`Self::execute`].
     pub fn cached_region(&self) -> Option<(Arc<dyn AsFd + Send + Sync>, Range<u64>)> {
         let (extent, mode) = (self.extents.first()?, ReadMode::CachedOnly(&self.buffers));
         let (from, bytes_max) = (self.bounds.from, self.bounds.bytes_max.min(COLD_BYTES_MAX));

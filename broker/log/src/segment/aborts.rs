@@ -23,8 +23,9 @@ impl Segment {
         Ok(())
     }
 
-    /// Marks the transaction index for a rebuild, also on disk in case the process crashes first.
-    /// The file is made invalid, not deleted: a missing file means that the segment has no aborts.
+    /// Marks the transaction index for a rebuild, both in memory and on disk in case the process
+    /// crashes first. The file is made invalid instead of deleted, because a missing file means
+    /// that the segment has no aborted transactions.
     pub(crate) fn invalidate_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
         if !std::mem::replace(&mut self.aborts_are_lost, true) {
             // Invalidate the index by setting its length to one byte, less than one entry. This
@@ -34,8 +35,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Adds an aborted transaction to the index. After an error the entry stays in memory, and is
-    /// written with the next one or before a sync.
+    /// Adds an aborted transaction to the transaction index. After a write error the entry stays in
+    /// memory, and is written with the next entry or before the next sync.
     pub(crate) fn append_abort(
         &mut self,
         home: &Home,

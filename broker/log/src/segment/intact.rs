@@ -10,9 +10,10 @@ use super::{ScanError, Scanner};
 use crate::disk::{DiskFile, StorageError};
 
 pub(crate) enum Found {
-    /// A batch with a valid CRC and plausible offsets, and its position.
+    /// An intact batch (valid CRC and plausible offsets), with its file position.
     Batch(u32, BatchHeader, Bytes),
-    /// Bytes that contain no intact batch, and the offsets between the batches around them.
+    /// A range of bytes that contains no intact batch. `offsets` is the gap between the intact
+    /// batches before and after it.
     Corrupt { bytes: Range<u32>, offsets: Range<i64>, error: BatchError },
 }
 
@@ -59,8 +60,8 @@ impl IntactBatches {
             }
             Err(error) => error,
         };
-        // To find the next batch, try the corrupt batch's length field first. A search byte by byte
-        // could mistake a record's value for a batch.
+        // To find the batch after a corrupt one, try the corrupt batch's length field first. A
+        // byte-by-byte search could mistake a record's value for a batch.
         let mut resumed = self.scan.position();
         let mut next = self.read()?.ok();
         if next.is_none() {
@@ -79,9 +80,9 @@ impl IntactBatches {
         Ok(Some(Found::Corrupt { bytes: at..position, offsets, error }))
     }
 
-    /// If the corrupt `bytes` are exactly one batch according to their length field, returns that
-    /// batch's base offset. A repair can then start there, and need not fetch the preceding
-    /// offsets, which compaction has removed.
+    /// Returns the base offset stored in the corrupt `bytes`, if their length field shows that they
+    /// are exactly one batch. A repair can then start at that offset, and need not fetch earlier
+    /// offsets that compaction has removed.
     fn single_batch_offset(
         &self,
         bytes: Range<u32>,
@@ -101,8 +102,9 @@ impl IntactBatches {
     }
 
     /// Whether the batch just read follows an offset gap and overlaps the next batch. If so, one of
-    /// their base offsets, which no CRC covers, is corrupt. The scanner then skips both batches, or
-    /// only the first if a third batch confirms the second.
+    /// the two base offsets is corrupt, which CRCs cannot detect. The scanner then skips both
+    /// batches, unless a third batch confirms the offsets of the second, in which case it skips
+    /// only the first.
     fn is_contradicted(&mut self, header: &BatchHeader) -> Result<bool, StorageError> {
         if header.base_offset == self.offsets.start {
             return Ok(false);

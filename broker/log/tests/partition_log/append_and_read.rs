@@ -36,7 +36,7 @@ fn an_offset_inside_a_batch_returns_the_whole_batch() {
         assert_eq!(found[0].base_offset, 5);
         let none = fixture.log.read(7, 1, 10, false).expect("plan").execute().expect("read");
         assert!(none.is_empty());
-        // A batch that reaches beyond the limit is not visible.
+        // The read omits a batch that extends beyond the limit offset (7).
         let none = fixture.log.read(5, 1000, 7, true).expect("plan").execute().expect("read");
         assert!(none.is_empty());
         assert!(matches!(

@@ -418,8 +418,8 @@ fn a_crash_at_any_rename_of_a_swap_leaves_a_consistent_log() {
     assert!(read_all(&fixture.log).len() < before.len());
 }
 
-/// The file renames, in order, with which the cleaner replaces old segments by cleaned ones.
-/// Derived from the directory's file names before and after the cleaning.
+/// Returns, in order, the file renames with which the cleaner replaces old segments by compacted
+/// ones. They are derived from the directory's file names before and after compaction.
 fn renames_of_a_swap(directory: &Path, after: &Path) -> Vec<(String, String)> {
     let all = names(directory);
     let bases = |suffix: &str| -> Vec<String> {

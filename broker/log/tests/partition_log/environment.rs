@@ -1,4 +1,4 @@
-//! A log and its environment: the page cache, file descriptors, and files of old Kafka versions.
+//! Tests of how a log handles the page cache, file descriptors, and files from old Kafka versions.
 
 use std::fs;
 

@@ -18,7 +18,7 @@ enum Step {
         codec: u8,
         batches: u8,
     },
-    /// Appends as a follower, with an offset gap before the batch.
+    /// Appends a batch as a follower, with an offset gap before the batch.
     Follow {
         gap: u8,
         records: u8,
@@ -36,7 +36,7 @@ enum Step {
     DeleteOld,
     Flush,
     FlushSealed,
-    /// The full flush that a broker performs on an idle log.
+    /// Flushes the records and indexes, as a broker does for an idle log.
     FullFlush,
     Read {
         share: u8,
@@ -257,7 +257,8 @@ impl Model {
             Step::LoseIndexes => self.lose_indexes(),
         }
         assert_eq!(self.fixture.log.log_end_offset(), self.end);
-        // A reopened log may start at its first batch if the offsets before it were never used.
+        // Adjust the model's start offset: a reopened log may start at its first batch if the
+        // offsets before that batch were never used.
         let begin = self.fixture.log.log_start_offset();
         let mut visible = self.batches.iter().filter(|batch| batch.last_offset >= self.start);
         if begin > self.start && visible.all(|batch| batch.base_offset >= begin) {
@@ -295,7 +296,8 @@ impl Model {
             })
             .flat_map(|batch| batch.records.clone())
             .collect();
-        // A read may stop at the end of the tail cache or a segment, but must return a batch.
+        // Accept any non-empty prefix of the expected records, because a read may stop at the end
+        // of a segment or of the cached batches.
         assert!(expected.starts_with(&found), "from {from}: {found:?} instead of {expected:?}");
         assert!(!found.is_empty() || expected.is_empty(), "nothing from {from}");
     }
@@ -327,7 +329,8 @@ impl Model {
         let base = self.fixture.log.active_base_offset();
         let file = OpenOptions::new().write(true).open(self.active_file()).expect("open");
         let len = file.metadata().expect("metadata").len();
-        // A crash does not lose flushed batches.
+        // Count the flushed bytes of the active segment, because the simulated crash must not
+        // remove them.
         let recovery_point = self.fixture.log.recovery_point();
         let mut synced = 0;
         for batch in self.batches.iter().filter(|batch| batch.base_offset >= base) {

@@ -38,7 +38,7 @@ fn append(
     fixture.log.append_as_leader(sequenced(5, epoch, sequence, count), 0, 0)
 }
 
-/// Lets the log age until unknown producers need not start at sequence 0, and then appends a
+/// Advances the clock past the period in which a new log requires sequence 0, and then appends a
 /// producer's first batch with `sequence`.
 fn begin_anywhere(fixture: &mut Fixture, sequence: i32) {
     let_the_log_age();
@@ -70,7 +70,8 @@ fn sequence_numbers_wrap() {
 #[test]
 fn the_first_batch_of_a_new_log_begins_at_sequence_0() {
     let mut fixture = with_clock(LogConfig::KAFKA);
-    // Another producer has already written to the new log.
+    // Write with another producer first, to check that the sequence 0 rule also applies to a log
+    // that is not empty.
     fixture.log.append_as_leader(sequenced(6, 0, 0, 1), 0, 0).expect("append");
     assert!(out_of_order(append(&mut fixture, 0, 5, 1)));
     let after_a_clock_step = fixture.log.append_as_leader(sequenced(5, 0, 5, 1), 0, 3_600_000);
@@ -136,7 +137,8 @@ fn a_new_epoch_fences_the_old_one() {
     append(&mut fixture, 4, 0, 1).expect("append");
     let fenced = append(&mut fixture, 3, 2, 1);
     assert!(matches!(fenced, Err(AppendError::InvalidProducerEpoch(_))));
-    // A duplicate from the old epoch is fenced too.
+    // A retry of a batch from the old producer epoch is rejected as fenced, not acknowledged as a
+    // duplicate.
     let fenced = append(&mut fixture, 3, 0, 2);
     assert!(matches!(fenced, Err(AppendError::InvalidProducerEpoch(_))));
 }

@@ -320,7 +320,8 @@ fn epochs_above_the_recovery_point_need_no_file() {
     let path = fixture.directory.join("leader-epoch-checkpoint");
     assert!(!path.exists(), "nothing was flushed");
     assert_eq!(fixture.open(unclean(0)).leader_epochs(), expected);
-    // A flush writes the epochs to the file, because recovery no longer scans their batches.
+    // A flush must write the leader epoch checkpoint, because recovery does not scan flushed
+    // batches for their epochs.
     let recovery_point = fixture.log.flush().expect("flush");
     let written = fs::read_to_string(&path).expect("read");
     assert_eq!(written.lines().nth(1), Some("3"), "{written}");
@@ -403,7 +404,8 @@ fn a_write_that_cannot_be_undone_takes_the_log_offline() {
     let mut fixture = Fixture::new(config(), 0);
     let active = fixture.directory.join("00000000000000000000.log");
     fs::remove_file(&active).expect("remove");
-    // Every write to `/dev/full` fails, and so does truncating it.
+    // Replace the segment with `/dev/full`, so that both the append and the truncation that would
+    // undo it fail.
     std::os::unix::fs::symlink("/dev/full", &active).expect("link");
     fixture.open(unclean(0));
     let failed = fixture.log.append_as_leader(batch(1, 0), 0, 0);
@@ -518,8 +520,8 @@ fn an_irreplaceable_log_skips_corrupt_batches_and_reuses_no_offset() {
     }
 }
 
-/// A log that lost its tail must not open if the replica can be elected: its followers would
-/// truncate the records that it lost.
+/// A log that lost its last flushed records must not open if the replica can be elected leader,
+/// because its followers would then truncate those records.
 #[test]
 fn a_leader_candidate_that_lost_its_tail_fails_to_open() {
     let mut fixture = filled();
@@ -533,7 +535,7 @@ fn a_leader_candidate_that_lost_its_tail_fails_to_open() {
     assert!(
         matches!(rejected, Err(LogError::Short { recovery_point, .. }) if recovery_point == end)
     );
-    // With other replicas to fetch the lost records from, the log opens.
+    // The same log opens if the replica can fetch the lost records from other replicas.
     assert_eq!(fixture.open(clean).log_end_offset(), active);
 }
 
@@ -583,15 +585,16 @@ fn an_irreplaceable_log_with_missing_files_keeps_its_end_offset() {
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (end, end));
 }
 
-/// A background thread flushes a log while the broker keeps appending. The leader epochs in its
-/// plan may be older than those in the file by then, and must not replace them.
+/// A background flush captures the leader epochs when it is planned. If the log writes newer epochs
+/// to the checkpoint file before the flush runs, the flush must not overwrite them.
 #[test]
 fn a_slow_flush_does_not_overwrite_newer_epochs() {
     let mut fixture = filled();
     let plan = fixture.log.plan_full_flush().expect("plan");
     let end = fixture.log.log_end_offset();
     fixture.log.append_as_leader(batch(1, 0), 9, 0).expect("append");
-    // A truncation at the log end offset writes the leader epoch checkpoint.
+    // Truncate at the log end offset, which removes no records but writes the leader epoch
+    // checkpoint.
     assert_eq!(
         fixture.log.truncate_to(end + 1, Reason::Diverged).expect("nothing to cut"),
         end + 1

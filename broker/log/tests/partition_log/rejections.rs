@@ -165,7 +165,8 @@ fn a_follower_rejects_overlapping_and_corrupt_batches() {
     *flipped.last_mut().expect("bytes") ^= 1;
     let rejected = fixture.log.append_as_follower(flipped.into(), 0);
     assert!(matches!(rejected, Err(AppendError::CorruptMessage(_))));
-    // If the leader's log start offset is inside a batch, the leader sends the whole batch.
+    // A follower must accept a batch that starts below its log start offset. The leader sends the
+    // whole batch when its own log start offset is inside one.
     fixture.log.truncate_fully_and_start_at(11, Reason::LeaderLogStart).expect("truncate");
     fixture.log.append_as_follower(at(10), 0).expect("append");
     assert_eq!((fixture.log.log_start_offset(), fixture.log.log_end_offset()), (10, 12));

@@ -165,7 +165,7 @@ fn a_corrupt_batch_before_a_compacted_gap_needs_no_copy_of_that_gap() {
     change_batch(&broken, 1, |batch| batch[16] ^= 0xff);
     let range = search(&broken.log).remove(0);
     assert_eq!(range.offsets, 2..4, "the header rules out offset 1, but not the removed offset 3");
-    // The other replica is corrupt at offset 3.
+    // Copy only offset 2, as if the other replica were corrupt at offset 3.
     let part = copy(&source.log, 2..3);
     let part = broken.log.recognize(&range, &part).unwrap();
     broken.log.begin_repair(&range, &part, 0).unwrap().execute().unwrap();
@@ -454,7 +454,8 @@ fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
     clean(&mut broken.log, RECORDS, 0);
     clean(&mut source.log, RECORDS, 0);
     source.log.truncate_corrupt(0).unwrap();
-    // Compaction has removed offset 1.
+    // Read the backup from offset 1, which compaction has removed, so that the read starts in an
+    // offset gap.
     let paths = source.log.tail_copies_with(1);
     let backup = partition_log::stray::read_tail_copy(&paths, 1, 1000).unwrap();
 

@@ -18,7 +18,7 @@ thread_local! {
     pub(crate) static MONOTONIC_MS: Cell<i64> = const { Cell::new(0) };
 }
 
-/// Executes a planned cleaning. Returns the first dirty offset for the next one.
+/// Runs the log cleaner with the given plan. Returns the first dirty offset for the next run.
 pub(crate) fn run_cleaning(
     log: &mut Log,
     plan: CleanPlan,
@@ -79,7 +79,7 @@ impl Fixture {
         })
     }
 
-    /// Performs the full flush that a broker does on an idle log.
+    /// Flushes the records and indexes, as a broker does for an idle log.
     pub(crate) fn full_flush(&mut self) {
         let plan = self.log.plan_full_flush().expect("plan");
         plan.execute().expect("sync");

@@ -1,7 +1,8 @@
-//! Real threads append to, flush, clean and read one log at once, which the simulation cannot do.
+//! Tests a log with real threads that append, flush, compact and read concurrently, which the
+//! deterministic simulation cannot do.
 //!
-//! Like a broker, each thread plans under the log's lock and executes without it. A seed fixes what
-//! is written, and the scheduler decides how the steps interleave.
+//! As in a broker, each thread prepares its operation under the log's lock and executes it without
+//! the lock. A seed determines what is written, and the OS scheduler determines the interleaving.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -25,10 +26,10 @@ const WRITES_PER_ROUND: usize = 20;
 type Write = (Bytes, Option<Bytes>);
 type Table = BTreeMap<Bytes, Bytes>;
 
-/// The log and its model, which the threads share under one lock.
+/// The log under test and its expected contents, which the threads share under one lock.
 struct Partition {
     log: Log,
-    /// The model: every committed write by offset.
+    /// The expected contents of the log: every committed write, keyed by offset.
     committed: BTreeMap<i64, Write>,
     /// The offset up to which the log was compacted when the reader thread began its scan. The
     /// cleaner must keep later tombstones for that reader, as it would for a follower.

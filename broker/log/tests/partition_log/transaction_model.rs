@@ -26,9 +26,9 @@ enum Step {
     Flush,
     FullFlush,
     Restart,
-    /// Index entries above the recovery point are lost.
+    /// Simulates a power loss, in which the index entries above the recovery point are lost.
     PowerLoss,
-    /// An operator deletes the indexes.
+    /// Deletes the index files, as an administrator might.
     LoseIndexes,
     /// Deletes all producer snapshots except this many of the oldest.
     LoseSnapshots(usize),

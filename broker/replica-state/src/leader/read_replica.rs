@@ -6,9 +6,9 @@ use metadata::BrokerId;
 
 use super::Leader;
 
-/// How often a consumer is redirected to a follower for the same offset. After that, the leader
-/// assumes that the follower is unreachable or cannot read the record, and serves the offset
-/// itself.
+/// The maximum number of times that a consumer is redirected to a follower for the same offset.
+/// After that, the leader assumes that the follower is unreachable or cannot read the record, and
+/// serves the offset itself.
 const ATTEMPTS_MAX: u8 = 3;
 /// The maximum number of consumers whose last redirect is remembered.
 const CONSUMERS_MAX: usize = 64;
@@ -58,7 +58,8 @@ impl Leader {
 mod tests {
     use super::*;
 
-    /// Brokers 2 and 3 are in sync, with offsets up to 8 and 9. Broker 4 is not.
+    /// Builds a leader whose followers 2 and 3 are in the ISR, with log end offsets 8 and 9.
+    /// Follower 4 is outside the ISR.
     fn leader() -> Leader {
         let partition = metadata::contract::partition("orders", 0, &[1, 2, 3, 4]);
         let mut leader =
