@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use config::address::is_wildcard;
 use config::{Listener, Settings, setting};
 
-/// Returns the host to advertise. If none is configured, this may be the IP address from which the
-/// cluster is reached, because other machines may be unable to resolve this machine's name.
+/// Returns the host that the controller advertises. If none is configured, this may be the local IP
+/// address used to connect to the cluster, because other machines may be unable to resolve this
+/// machine's name.
 pub fn host(settings: &Settings, listener: &Listener) -> String {
     let (name, voters) = (&listener.advertised_host, settings.voters());
     let advertised = settings.get(setting!("advertised.listeners"));

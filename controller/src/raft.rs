@@ -22,12 +22,13 @@ use startup::Security;
 
 use crate::{Failure, positive};
 
-/// When a controller first warns that it has no quorum, and how often it repeats the warning.
+/// The delay before a controller first warns that it belongs to no quorum. The warning repeats
+/// every `NO_QUORUM_INTERVAL`.
 const NO_QUORUM_DELAY: Duration = Duration::from_secs(5);
 const NO_QUORUM_INTERVAL: Duration = Duration::from_secs(60);
 
-/// For a controller that is not an initial voter: warns until a quorum adds it, or its store
-/// closes.
+/// Logs a periodic warning until this controller is added to a quorum, or its metadata store
+/// closes. Used for a controller that is not an initial voter.
 pub async fn warn_without_quorum(quorum: Weak<dyn Quorum>, me: Controller) {
     let Controller { id, endpoint, .. } = me;
     tokio::time::sleep(NO_QUORUM_DELAY).await;
@@ -42,7 +43,7 @@ pub async fn warn_without_quorum(quorum: Weak<dyn Quorum>, me: Controller) {
     }
 }
 
-/// Opens a raft store. Its voters bootstrap the quorum or join it.
+/// Opens a raft metadata store, and classifies any failure as a runtime or a configuration error.
 pub async fn open(config: RaftConfig) -> Result<RaftStore, Failure> {
     RaftStore::open(config).await.map_err(|error| match error {
         OpenError::Corrupt(_) | OpenError::Io(_) => Failure::Runtime(error.into()),

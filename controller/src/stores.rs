@@ -39,8 +39,8 @@ const COPIED_EXTENSION: &str = "copied";
 struct HintFile {
     #[serde(flatten)]
     hint: Hint,
-    /// The configured `zookeeper.connect` when the file was written. Absent in files of earlier
-    /// versions.
+    /// The value of `zookeeper.connect` when this file was written, used to detect a later config
+    /// change. Absent in files that older releases wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     zookeeper_connect: Option<String>,
 }
@@ -97,8 +97,8 @@ impl ControllerStores {
         hint
     }
 
-    /// Reads the users created by `janus format --add-scram`. Fails if there are any, the cluster
-    /// starts in ZooKeeper mode, and the settings forbid storing credentials in ZooKeeper.
+    /// Reads the SCRAM users created by `janus format --add-scram`. Fails if their credentials
+    /// would have to be stored in ZooKeeper although the settings forbid that.
     pub fn initial_users(&self, hint: &Hint) -> Result<Vec<InitialUser>, Failure> {
         let users = initial_users::read(&self.directory.path).map_err(Failure::configuration)?;
         let starts_in_zookeeper =
@@ -236,7 +236,8 @@ fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(groups)
 }
 
-/// Deletes the log of a previous quorum if a mode switch has copied it, and otherwise renames it.
+/// Deletes the raft log directory of a quorum that is no longer used, if a mode switch has copied
+/// its metadata to another store. Otherwise only renames the directory.
 fn retire(group: &Path) -> io::Result<()> {
     // Remove the checkpoint first, or the raft store would treat the missing directory as lost
     // data.
@@ -264,8 +265,9 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
 }
 
 /// Updates the `.copied` marker files, which show that an old raft log is safe to delete. If `hint`
-/// completes a mode switch, the log just left gets a marker, since the new store has a verified
-/// copy. If `hint` records a recovery, all markers are removed, since the copies are lost.
+/// (the new metadata location) completes a mode switch, the previous store's log is marked, because
+/// the new store has a verified copy. If `hint` records a recovery, all markers are removed,
+/// because the store that held the copies was lost.
 fn update_proofs(directory: &Path, hint: &Hint) -> io::Result<()> {
     let stored = fs::read(directory.join(FILE)).ok();
     let stored = stored.and_then(|bytes| serde_json::from_slice::<HintFile>(&bytes).ok());
@@ -437,7 +439,8 @@ mod tests {
         let id = ClusterId::from_random_bytes([7; 16]);
         directory::format(root.path(), id, 101, Uuid::nil()).unwrap();
         let home = |connect: &str| Store::ZooKeeper { connect: connect.into() };
-        // The cluster has switched to an ensemble that the configuration does not name.
+        // Simulate a cluster that has switched to a different ZooKeeper ensemble than the
+        // configured one.
         let hint = Hint { generation: 3, home: home("new:2181"), target: None, lost_before: 0 };
         stores(root.path(), "old:2181").write_hint(&hint).unwrap();
         assert_eq!(stores(root.path(), "old:2181").hint().ok(), Some(hint.clone()));

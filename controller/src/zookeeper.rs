@@ -34,7 +34,8 @@ pub async fn open(config: ZooKeeperConfig) -> Result<ZooKeeperQuorum, Failure> {
     Ok(ZooKeeperQuorum { store: Arc::new(store), session_timeout_ms })
 }
 
-/// Classifies an error by whether an operator has to change something.
+/// Classifies an error from opening the ZooKeeper store as a configuration error or a runtime
+/// failure.
 pub(crate) fn failure(error: OpenError) -> Failure {
     match error {
         OpenError::Unreadable { .. } | OpenError::Unreachable { .. } | OpenError::Lost { .. } => {
@@ -84,9 +85,9 @@ pub fn allows_credentials(settings: &Settings) -> bool {
         || settings.get(setting!("janus.zookeeper.allow.unprotected.credentials"))
 }
 
-/// Returns which of Kafka's ACLs, SCRAM credentials and quotas to import from ZooKeeper. They are
-/// imported together, so the result is empty if the settings ignore any of them, or if the pinned
-/// feature level is too low.
+/// Returns the kinds of Kafka metadata (ACLs, SCRAM credentials, quotas) to import from ZooKeeper.
+/// The import is all or nothing. The result is empty if `janus.zookeeper.ignored.metadata` lists
+/// any of these kinds, or if the pinned feature level is too low.
 fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<&'static str> {
     let mut kinds = vec!["acls", "scram-credentials", "quotas"];
     let is_ignored = settings
@@ -101,13 +102,14 @@ fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<
     kinds
 }
 
-/// Removes the credentials from an ensemble that the cluster has left. Every controller tries.
+/// Removes the SCRAM credentials from a ZooKeeper ensemble after the cluster has switched away from
+/// it. Every controller attempts this.
 pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
     const ATTEMPTS: u64 = 5;
     for attempt in 1..=ATTEMPTS {
-        // Sleep before the first attempt too, so that the brokers' metadata becomes newer than the
-        // old ensemble's. A later metadata recovery then picks a broker's copy, which still has the
-        // SCRAM credentials.
+        // Sleep even before the first attempt, so that the brokers' metadata is newer than the old
+        // ensemble's by the time the credentials are removed. A later metadata recovery then
+        // prefers a broker's copy, which still has the SCRAM credentials.
         tokio::time::sleep(Duration::from_secs(2 * attempt)).await;
         match metadata_zookeeper::remove_credentials(config).await {
             Ok(0) => return,
@@ -125,8 +127,9 @@ pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
     }
 }
 
-/// The session timeout of controllers and brokers. Unless it is set, it follows a configured
-/// `broker.session.timeout.ms`, so that a switch from raft mode does not slow down failover.
+/// Returns the ZooKeeper session timeout of controllers and brokers. If
+/// `zookeeper.session.timeout.ms` is unset, an explicit `broker.session.timeout.ms` is used, so
+/// that a switch from raft mode does not slow down failover.
 pub fn session_timeout_ms(settings: &Settings) -> u32 {
     let (own, brokers) =
         (setting!("zookeeper.session.timeout.ms"), setting!("broker.session.timeout.ms"));
@@ -134,7 +137,8 @@ pub fn session_timeout_ms(settings: &Settings) -> u32 {
     u32::try_from(positive(settings, key.long())).unwrap_or(u32::MAX)
 }
 
-/// The controllers that have a session with the ensemble.
+/// The `Quorum` implementation of ZooKeeper mode. Its members are the controllers that have a
+/// ZooKeeper session.
 pub struct ZooKeeperQuorum {
     pub store: Arc<ZooKeeperStore>,
     /// The timeout of the sessions that hold the brokers' znodes.

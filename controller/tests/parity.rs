@@ -29,13 +29,14 @@ const CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";
 const ME: i32 = 101;
 /// A timeout that is not reached even on a slow machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The number of random command sequences to test. Each runs `STEPS` steps between two switches.
+/// The number of random command sequences to test. Each runs `STEPS` steps between consecutive
+/// switches of the metadata store.
 const HISTORIES: usize = 4;
 const STEPS: usize = 150;
 /// How many random steps run between two comparisons of the metadata stores.
 const READ_EVERY: usize = 10;
 
-/// A store in which this test is the elected leader.
+/// A metadata store in which the test itself acts as the elected controller.
 struct LedStore {
     store: Arc<dyn MetadataStore>,
     epoch: ControllerEpoch,
@@ -66,7 +67,7 @@ impl LedStore {
         Self::lead(store, name, Opened::Memory).await
     }
 
-    /// Opens a new raft group each time, as a mode switch does.
+    /// Opens a metadata store in a newly created raft group, as a mode switch does.
     async fn raft(generation: u32, root: &std::path::Path) -> Self {
         let group = Uuid::from_u128(u128::from(generation));
         let endpoint = String::from("127.0.0.1:1");
@@ -93,7 +94,8 @@ impl LedStore {
         Self::lead(store.clone(), name, Opened::Raft(store)).await
     }
 
-    /// Opens the ZooKeeper store at `connect`, which keeps its contents between generations.
+    /// Opens the ZooKeeper store at `connect`. Unlike a new raft group, it may still hold metadata
+    /// from an earlier use.
     async fn zookeeper(generation: u32, connect: &str) -> Self {
         let config = ZooKeeperConfig {
             connect: connect.into(),

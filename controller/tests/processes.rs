@@ -31,7 +31,8 @@ struct Cluster {
 impl Cluster {
     fn format() -> Self {
         let root = tempfile::tempdir().unwrap();
-        // Bind all ports at once, so that they differ.
+        // Hold all listeners open at the same time, so that each controller gets a different free
+        // port.
         let listeners = IDS.map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         let endpoints: Vec<String> =
             listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
@@ -91,7 +92,7 @@ impl Cluster {
         timeout(WAIT_TIMEOUT, ended).await.expect("the process ends")
     }
 
-    /// The active controller, once there is one.
+    /// Waits for an active controller, and returns its index and a client for it.
     async fn active(&self) -> (usize, ControllerClient) {
         let search = async {
             loop {

@@ -4,11 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Cluster, ClusterImage, FeatureLevels, Partition, Record};
 
-/// The file in a controller's directory: one [`crate::identity::frame`] of [`AdoptedMetadata`].
+/// The name of the file in a controller's directory that holds the [`AdoptedMetadata`] to import,
+/// encoded by [`crate::identity::frame`].
 pub const FILE: &str = "adopted-metadata";
 
-/// The end of a KRaft log. Among a majority of the voters, the log with the highest end has every
-/// committed record.
+/// The last leader epoch and the end offset of a KRaft metadata log. Among any majority of the
+/// voters, the log with the highest value has every committed record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
     pub epoch: i32,
@@ -34,8 +35,9 @@ impl AdoptedMetadata {
                 last_known_leader: it.leader.or(it.replicas.first().copied()),
                 ..it.without_isr().after_epoch(it.leader_epoch)
             }),
-            // Use the log offset as the features epoch, as Kafka does, because clients keep the
-            // levels with the highest epoch.
+            // Set the finalized features epoch to the KRaft log's end offset. Kafka uses the offset
+            // as this epoch, and clients ignore feature levels whose epoch is lower than one they
+            // have seen.
             Record::FeatureLevels(it) => {
                 Record::FeatureLevels(FeatureLevels { epoch: end.offset, ..it })
             }

@@ -32,14 +32,15 @@ impl Redundancy {
         Self { members: controllers, remaining, required: 1 }
     }
 
-    /// Whether stopping one replica or voter leaves too few even if all are in sync, so that
-    /// waiting does not help.
+    /// Whether the partition or quorum is too small to spare a member, even with all members in
+    /// sync. Waiting for replicas to catch up then does not help.
     pub fn is_lacking(&self) -> bool {
         self.members <= self.required
     }
 
-    /// Returns a blocker if too few members would remain. With `allow_downtime`, a partition or
-    /// quorum that is too small to spare a member passes if all its other members are in sync.
+    /// Returns the reason not to stop the server, if too few in-sync replicas or voters would
+    /// remain. With `allow_downtime`, a partition or quorum that is too small to spare a member
+    /// only needs all its other members in sync.
     pub fn check(self, allow_downtime: bool, subject: impl fmt::Display) -> Option<Blocker> {
         let required = match allow_downtime {
             true => self.required.min(self.members.saturating_sub(1)),

@@ -31,7 +31,7 @@ const SMALL_BYTES_MAX: usize = 512;
 /// Why decoding failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// A newer release wrote the data.
+    /// The data was written by a newer release, in a format that this build cannot read.
     #[error(
         "format {found} is newer than {FORMAT_VERSION}, the latest that this build supports; \
          upgrade this server first"
@@ -110,8 +110,9 @@ pub(crate) fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> 
     postcard::to_extend(value, vec![format]).expect("memory takes everything")
 }
 
-/// Passes the encoded value to `read`. Small values, which almost all are, need no allocation: a
-/// broker failure can change 100,000 entries, and every image hashes each of them.
+/// Encodes `value` for hashing, and passes the bytes to `read`. Small values, which are the vast
+/// majority, are encoded without allocating. That matters because a broker failure can change
+/// 100,000 metadata entries, each of which is hashed.
 pub(crate) fn with_encoded<T: Serialize + ?Sized, R>(
     value: &T,
     read: impl FnOnce(&[u8]) -> R,

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// opaque, and increases within one [`ControllerEpoch`].
 pub type Offset = u64;
 
-/// The epoch of one active controller. Only the newest epoch may commit. `generation` increases
-/// with a mode switch, so that a raft term of 1 is still newer than a ZooKeeper controller epoch
-/// of 57.
+/// The epoch of an active controller: the pair (`generation`, `term`). Only the newest epoch may
+/// commit. `generation` increases with every switch between ZooKeeper and raft, so epochs keep
+/// increasing even if the new store starts at a lower term.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -31,9 +31,9 @@ impl fmt::Display for ControllerEpoch {
     }
 }
 
-/// Identifies one committed state of the metadata. The target store of a mode switch persists the
-/// position up to which it has copied its source, so that a new leader of the target accepts no
-/// older image.
+/// A controller epoch and offset, which identify one committed state of the metadata. During a mode
+/// switch, the target store persists the position that it has copied up to, so that it never
+/// accepts older metadata after a leader change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     pub epoch: ControllerEpoch,

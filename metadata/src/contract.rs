@@ -20,7 +20,8 @@ use crate::{
     ReplicaStates, Store, Topic, TopicPartition, codec, switch::InitialVoter,
 };
 
-/// Controllers that compete for the leadership of one store, which is initially empty.
+/// The test fixture for a metadata store: a set of controllers that compete for leadership of one
+/// initially empty store.
 #[async_trait]
 pub trait Contenders: Send {
     /// Returns each controller's id and its handle to the store.
@@ -188,7 +189,8 @@ impl Run {
         new
     }
 
-    /// A commit races with the end of its epoch. Whatever it returns, it must be atomic.
+    /// Deposes the leader while a commit is in flight. Whether the commit succeeds or fails, the
+    /// store must contain all of its records or none.
     async fn interrupted_commits_are_atomic(
         &mut self,
         contenders: &mut dyn Contenders,
@@ -387,7 +389,8 @@ pub fn partition(topic: &str, number: i32, replicas: &[BrokerId]) -> Partition {
     }
 }
 
-/// States of a partition on brokers 1 to 4 in which every field is used.
+/// Returns sample replica states (offline, read-only and so on) with every field set, for a
+/// partition on brokers 1 to 4.
 pub fn states() -> PartitionStates {
     PartitionStates::from(ReplicaStates {
         offline: vec![4],

@@ -10,8 +10,9 @@ use std::collections::BTreeSet;
 
 use crate::{ClusterImage, DeletionCause, DeletionProof, Partition, Record, Uuid};
 
-/// The number of deletion proofs that the metadata retains. A broker that misses more keeps the
-/// affected logs as strays: on disk, but not served.
+/// The number of deletion proofs (records that permit a broker to remove a log) that the metadata
+/// retains. A broker that misses more than this while it is down keeps the affected logs on disk,
+/// but does not serve them.
 pub const DELETION_PROOFS_MAX: usize = 10_000;
 
 /// Whether a command's records may have removed replicas from a partition. `Unchanged` skips that

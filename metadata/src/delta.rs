@@ -57,9 +57,10 @@ impl ClusterImage {
         records
     }
 
-    /// The records that turn this image into `next`, a later image of the same cluster. The cost is
-    /// proportional to what changed. The cluster id, producer ids, features, lineage, mode, last
-    /// broker epoch and copied position are never removed, so no record exists for their removal.
+    /// Returns the records that turn this image into `next`, a later image of the same cluster. The
+    /// cost is proportional to what changed. Cluster-wide values are never removed, so no record
+    /// exists for their removal. Those are the cluster id, producer ids, features, store identity
+    /// (lineage), mode, last broker epoch and mode switch progress.
     pub fn delta(&self, next: &Self) -> Vec<Record> {
         let Self {
             features,
@@ -201,8 +202,9 @@ impl ClusterImage {
             .chain(copied)
     }
 
-    /// Topics that were deleted, recreated with another id, or lost a partition. The last case
-    /// removes the whole topic because no record removes a single partition.
+    /// Returns the topics that a delta to `next` must remove: those that were deleted, were
+    /// recreated with another id, or lost a partition. A lost partition removes the whole topic
+    /// because there is no record type for removing a single partition.
     fn topics_to_remove(&self, next: &Self) -> BTreeSet<Arc<str>> {
         let topics = self.topics.diff(&next.topics).filter_map(|item| match item {
             DiffItem::Remove(name, _) => Some(name.clone()),

@@ -1,14 +1,14 @@
 //! Feature levels: which formats a cluster may use, and which a server supports.
 //!
 //! `janus.version` covers everything that servers store or send to each other. A server writes only
-//! what the finalized level allows, so any server can be rolled back until an operator raises the
-//! level. Kafka's own features (`transaction.version`, `group.version`) are switches that each
-//! require a `janus.version`.
+//! what the finalized level allows, so any server can be downgraded until an operator raises the
+//! level. Each level of Kafka's own features (`transaction.version`, `group.version`) requires a
+//! minimum `janus.version`.
 //!
-//! To change a format, add a row to [`TABLE`], raise [`LATEST`], and give the new records, commands
-//! and errors that level in their `level` methods. A released level never changes, so a new row for
-//! one of Kafka's features requires a new `janus.version` too. That is why one number describes all
-//! that a server supports.
+//! To change a format, add a row to [`TABLE`], raise [`LATEST`], and return the new level from the
+//! `level` methods of the new records, commands and errors. A released level never changes, so a
+//! new level of a Kafka feature also requires a new `janus.version`. A server's highest
+//! `janus.version` therefore describes everything that it supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -71,8 +71,8 @@ pub const FIXED: [Fixed; 5] = [
     Fixed { feature: "streams.version", level: 0, reason: "Janus has no streams groups" },
 ];
 
-/// Kafka's internal topics that an old Janus broker (from before feature levels) mistakes for
-/// ordinary topics when it auto-creates them.
+/// The names that are reserved for Kafka's internal topics. A Janus broker that predates feature
+/// levels may have auto-created them as ordinary topics.
 pub const RESERVED_TOPICS: [&str; 2] = [crate::TRANSACTION_STATE_TOPIC, "__share_group_state"];
 
 /// A feature level, and the `janus.version` that it requires.

@@ -49,8 +49,9 @@ pub struct ClusterImage {
     pub mode: Option<Arc<ModeRecord>>,
     /// The position up to which a mode switch has copied the old store's metadata into this store.
     pub copied: Option<Position>,
-    /// Broker epochs up to this one must not be reused, nor those of registered brokers. `None`
-    /// until a broker is unregistered or the metadata is recovered.
+    /// The highest broker epoch that is reserved in addition to those of registered brokers. New
+    /// registrations get a higher epoch. `None` until a broker is unregistered or the metadata is
+    /// recovered.
     pub last_broker_epoch: Option<Arc<i64>>,
     /// The partitions without a leader, indexed so that a failover does not have to scan for them.
     pub leaderless: OrdSet<TopicPartition>,
@@ -209,7 +210,8 @@ impl ClusterImage {
         self.topics.get(self.topic_names.get(id)?)
     }
 
-    /// A warning if another broker advertises the address of one of the `listeners` of broker `id`.
+    /// Returns a warning message if a broker other than `id` advertises the same host and port as
+    /// one of `listeners`.
     pub fn shared_address(&self, id: BrokerId, listeners: &[crate::Listener]) -> Option<String> {
         self.brokers.values().filter(|other| other.id != id).find_map(|other| {
             let shared = listeners.iter().find(|own| {
@@ -258,7 +260,8 @@ impl ClusterImage {
         Some(values.get(&QuotaKey::ConnectionCreationRate)?.get())
     }
 
-    /// Whether the metadata was ever recovered from a copy, which may have lacked topics.
+    /// Whether the metadata was ever rebuilt by `janus mode recover`, in which case some topics may
+    /// be missing from it.
     pub fn was_recovered(&self) -> bool {
         self.lineage.as_ref().is_some_and(|it| it.recovered_generation > 0)
     }

@@ -29,8 +29,8 @@ impl Record {
             | Self::Copied(_) => INITIAL,
             Self::Config(it) => resource(&it.resource),
             Self::Mode(it) => mode(it),
-            // Give this record the level that it finalizes, so that a server which does not support
-            // that level fails to decode it.
+            // A `FeatureLevels` record requires the `janus.version` that it finalizes, so that a
+            // server which does not support that version fails to decode it.
             Self::FeatureLevels(it) => it.level(JANUS_VERSION).max(DATA_SAFETY),
             Self::Lineage(_) | Self::DeletionProofRemoved(_) => DATA_SAFETY,
             Self::Acls(_) | Self::UserCredential(_) | Self::ClientQuota(_) => SECURITY,

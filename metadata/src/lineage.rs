@@ -17,7 +17,8 @@ const TERMS_MAX: usize = 64;
 pub struct Lineage {
     /// Identifies the cluster's bootstrap. It is random, and constant for the life of the cluster.
     pub bootstrap_id: Uuid,
-    /// The store generation that the latest metadata recovery created; 0 if there was none.
+    /// The generation (sequence number) of the metadata store that the latest recovery created, or
+    /// 0 if there was no recovery.
     pub recovered_generation: u32,
     /// How many older controller terms were evicted from `terms`.
     pub dropped_terms: u64,
@@ -60,9 +61,10 @@ impl Lineage {
         self.terms.last() == Some(start)
     }
 
-    /// The store generation that the latest metadata recovery created. That is the current
-    /// `generation` if it exceeds the last recorded term's by more than one, because a mode switch
-    /// adds exactly one and a recovery adds more.
+    /// Returns the generation (sequence number) of the metadata store that the latest recovery
+    /// created. A mode switch adds exactly one to the generation, and a recovery adds more. So the
+    /// current `generation` is returned if it exceeds the last recorded term's generation by more
+    /// than one.
     pub fn latest_recovery(&self, generation: u32) -> u32 {
         match self.terms.last() {
             Some(last) if generation.saturating_sub(last.epoch.generation) > 1 => generation,

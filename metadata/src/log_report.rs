@@ -37,12 +37,13 @@ pub struct ReplicaLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogState {
     Open(OpenLog),
-    /// The broker is a replica, but its log is missing or cannot be opened.
+    /// The partition is assigned to the broker, but its log is missing or cannot be opened.
     Offline,
     /// The log is on disk but not open, because its broker has not accepted any cluster metadata
     /// since it started.
     Unopened,
-    /// The log is on the disk of a broker that is not a replica.
+    /// The broker has the log on disk, but is not assigned a replica of the partition. Contains the
+    /// log's end.
     Stray(LogEnd),
 }
 
@@ -94,8 +95,9 @@ impl Retention {
 }
 
 impl OpenLog {
-    /// Whether this log lacks records below the high watermark `committed`: it ends before that
-    /// offset, or a later leader epoch starts before it.
+    /// Whether this log is missing committed records, given the high watermark `committed`. It is
+    /// if it ends below that offset, or if it has a later leader epoch that starts below that
+    /// offset.
     fn lacks(&self, committed: LogEnd) -> bool {
         let is_later = committed.epoch.is_some() && self.end.epoch > committed.epoch;
         (if is_later { self.epoch_start_offset } else { self.end.offset }) < committed.offset
@@ -153,8 +155,8 @@ impl Partition {
         }
     }
 
-    /// The same partition with a higher partition epoch, and a leader epoch above its own and
-    /// `leader_epoch`.
+    /// Returns a copy of this partition with the partition epoch incremented. Its leader epoch is
+    /// raised above both the current one and `leader_epoch`.
     pub(crate) fn after_epoch(&self, leader_epoch: i32) -> Self {
         Self {
             leader_epoch: self.leader_epoch.max(leader_epoch).saturating_add(1),
@@ -220,8 +222,9 @@ pub fn elect(
             continue;
         };
         match report.logs.get(&(topic_id, partition.id.partition)).map(|log| log.state) {
-            // The replica ignores a leader epoch below its own, and may still be writing. Raise the
-            // partition's epoch above the replica's.
+            // This replica has seen a higher leader epoch than the metadata has, so it ignores the
+            // metadata's state and may still be writing. Raise the partition's leader epoch above
+            // the replica's.
             Some(LogState::Open(log)) if log.leader_epoch > partition.leader_epoch => {
                 return Verdict::Change(partition.after_epoch(log.leader_epoch));
             }
@@ -254,8 +257,9 @@ pub fn elect(
         candidates.iter().map(|(id, log)| (*id, log.start_offset)).collect();
     let best = most_complete(candidates);
     if !best.is_empty() && best.iter().all(|id| !partition.replicas.contains(id)) {
-        // The partition was reassigned after the recovered metadata was saved, so the best logs are
-        // on brokers that are not replicas. Add them as replicas; they then report again.
+        // The most complete logs are on brokers that are not replicas, because the partition was
+        // reassigned after the recovered metadata was saved. Add those brokers as replicas, and
+        // wait for their next log reports.
         after.replicas.extend(best);
         return Verdict::Change(after);
     }
@@ -281,8 +285,8 @@ pub fn elect(
     })
 }
 
-/// Those of `replicas` that may lead: the writable ones on active brokers, or else the read-only
-/// ones.
+/// Returns the `replicas` that may be elected leader: the writable ones on active brokers or, if
+/// there are none, the read-only ones.
 pub(crate) fn electable(
     image: &ClusterImage,
     partition: &Partition,
@@ -297,14 +301,15 @@ pub(crate) fn electable(
 }
 
 pub(crate) fn most_complete(mut logs: Vec<(BrokerId, OpenLog)>) -> BrokerIds {
-    // Ignore logs that lack committed records, even if their epoch is later: a store restored from
-    // a backup may have elected a stale replica before servers rejected that store.
+    // Ignore logs that lack committed records, even if they have a later leader epoch. Such a log
+    // arises if a metadata store that was restored from a backup elected a stale replica before the
+    // restore was detected.
     let committed = logs.iter().map(|(_, log)| log.committed).max().unwrap_or_default();
     logs.retain(|(_, log)| log.committed == committed || !log.lacks(committed));
     let ends = || logs.iter().map(|(_, log)| log.end);
     let latest = ends().max().unwrap_or_default();
-    // A log emptied by retention or DeleteRecords has no epoch. It still wins if no other log ends
-    // later, so that its offsets are not reused.
+    // A log that retention or DeleteRecords has emptied has no leader epoch. Choose it anyway if it
+    // ends no earlier than the best other log, so that its offsets are not reused.
     let emptied = ends().filter(|end| end.epoch.is_none()).max();
     let end = emptied.filter(|it| it.offset >= latest.offset).unwrap_or(latest);
     logs.retain(|(_, log)| log.end == end);

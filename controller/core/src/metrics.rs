@@ -24,8 +24,8 @@ use crate::watch::{Connections, Publication};
 pub struct Metrics {
     /// The number of times that this controller was elected.
     pub elections: Counter,
-    /// The time taken to turn a batch of commands into records. `committing` is the time to commit
-    /// the records, and `processing` is the sum of both.
+    /// The time taken to turn a batch of commands into metadata records. Of the next two fields,
+    /// `committing` is the time to commit those records, and `processing` is the total time.
     pub deciding: Histogram,
     pub committing: Histogram,
     pub processing: Histogram,
@@ -48,8 +48,8 @@ impl Metrics {
                     continue;
                 }
                 self.leader_elections.increment();
-                // Count the election as unclean if the new leader is `recovering`: a clean election
-                // clears that flag.
+                // Count an unclean leader election if the partition's `recovering` flag is set.
+                // Only an unclean election leaves that flag set.
                 self.unclean_elections.add(u64::from(new.recovering));
             }
         }
@@ -80,8 +80,9 @@ pub(crate) struct Observer {
 }
 
 impl Observed for Observer {
-    /// Ready if there is no store conflict, a controller is elected and, if it is this one, it has
-    /// loaded the metadata.
+    /// Reports readiness. The controller is not ready if its metadata store conflicts with metadata
+    /// that servers have seen, if no controller is elected, or if it is elected but still loading
+    /// the metadata.
     fn ready(&self) -> Result<(), String> {
         if let Some(conflict) = self.store_guard.conflict() {
             return Err(conflict);
@@ -317,10 +318,11 @@ mod tests {
             image(Some(2), &[2], false),
             image(None, &[2], false),
             image(Some(2), &[2], false),
-            // A reassignment completes: broker 1 catches up and takes over.
+            // Simulate a completed partition reassignment, in which broker 1 becomes the leader.
             image(Some(1), &[1], false),
             image(Some(3), &[3], true),
-            // Broker 3 restarts before it has recovered from its unclean election.
+            // Simulate a restart of broker 3 before it has finished the leader recovery that
+            // follows its unclean election.
             image(None, &[3], false),
             image(Some(3), &[3], false),
             image(Some(2), &[2], true),

@@ -34,8 +34,8 @@ use crate::watch::{Connections, Publication};
 
 /// The capacity of the request queue. Further requests are rejected.
 const QUEUE_REQUESTS: usize = 512;
-/// The capacity of the queue for heartbeat requests. If it is full, the broker's next heartbeat
-/// retries.
+/// The capacity of the queue for commands that broker heartbeats trigger. A command that does not
+/// fit is retried on the broker's next heartbeat.
 const QUEUE_HEARTBEATS: usize = 512;
 
 /// The settings of a controller process that apply in both ZooKeeper and raft mode.
@@ -49,8 +49,8 @@ pub struct Node {
     pub tls: grpc::Tls,
     /// The endpoints for metrics and health checks (`janus.metrics.listener`).
     pub metrics_endpoints: Vec<telemetry::Endpoint>,
-    /// The file that remembers the store's identity across restarts. `None` keeps it in memory
-    /// only.
+    /// The file that persists the identity of the metadata store, so that a replaced store is
+    /// detected after a restart. With `None`, the identity is kept in memory only.
     pub checkpoint: Option<CheckpointFile>,
 }
 

@@ -15,8 +15,9 @@ use crate::quorum::Quorum;
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The delay after the wrong server responds at a controller's address. It keeps callers that retry
-/// immediately from flooding the log while a host name is stale.
+/// How long to back off when a different server than the expected controller responds at an
+/// address, for example because of a stale DNS entry. Without it, callers that retry immediately
+/// would flood the log.
 const WRONG_PEER_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Why there is no connection to another controller. A later attempt may succeed.
@@ -65,7 +66,7 @@ impl Peers {
         timeout(PROBE_TIMEOUT, reply).await.ok()?.filter(|reply| reply.answered_by == id)
     }
 
-    /// The other controllers that could be active.
+    /// Returns the ids of the quorum's voters, except for this controller.
     pub(crate) fn others(&self) -> Vec<ControllerId> {
         let members = self.quorum.state().members.into_iter();
         members.filter(|it| it.voter && it.id != self.me).map(|it| it.id).collect()

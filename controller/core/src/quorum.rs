@@ -81,8 +81,8 @@ pub trait Quorum: Send + Sync + 'static {
 
     fn state(&self) -> QuorumState;
 
-    /// Why this controller's replica of the store cannot follow the leader, if their logs are known
-    /// to have diverged.
+    /// Returns the conflict if this controller's raft log is known to have diverged from the
+    /// leader's log, which prevents it from replicating.
     fn divergence(&self) -> Option<Conflict> {
         None
     }
@@ -110,7 +110,7 @@ pub trait Quorum: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The gRPC services between controllers.
+    /// Returns the gRPC services that this coordination mode needs for calls between controllers.
     fn routes(&self) -> Routes {
         Routes::default()
     }

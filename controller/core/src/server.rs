@@ -27,7 +27,8 @@ use tls::{Acceptor, Handshake, Handshakes};
 use crate::service::ControllerService;
 
 const CONNECTIONS_MAX: usize = 1000;
-/// The limit on connections without an authenticated call. A new one evicts the oldest.
+/// The maximum number of connections that have not made an authenticated call yet. At the limit, a
+/// new connection evicts the oldest unauthenticated one.
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// A connection is closed if no cluster member has made a call on it within this time, so that idle
@@ -42,7 +43,8 @@ const DRAIN_DEADLINE: Duration = Duration::from_millis(250);
 /// The backoff after `accept` fails, for example when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Adds the controller's own service, for members of the cluster only.
+/// Adds the controller's gRPC service to the routes in `others`. `guard` restricts the service to
+/// members of the cluster.
 pub fn routes(others: Routes, service: ControllerService, guard: Guard) -> Routes {
     let server = ControllerServer::new(service)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -163,7 +165,8 @@ fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
 struct LimitedConnection {
     socket: tls::Stream,
     admission: Admission,
-    /// Counts against the limit on unauthenticated connections until the first authenticated call.
+    /// This connection's slot in the limit on unauthenticated connections. It is released on the
+    /// first authenticated call.
     slot: Option<Handshake>,
     _permit: OwnedSemaphorePermit,
 }

@@ -61,8 +61,9 @@ impl Standby {
         }
     }
 
-    /// Retries until the leader accepts the registration or rejects the version. The active
-    /// controller registers itself.
+    /// Registers this controller with `leader`, retrying until it is accepted or its software
+    /// version is rejected. Does nothing if this controller is the leader, whose event loop
+    /// registers it.
     async fn register(&self, leader: Option<ControllerId>) {
         let Some(leader) = leader.filter(|leader| *leader != self.me.id) else { return };
         let mut backoff = BACKOFF_MIN;

@@ -47,11 +47,12 @@ enum Event {
     Urgent(Request),
     /// The store has completed or failed a commit.
     Committed(Committed),
-    /// A broker has joined or left the live set.
+    /// The set of live brokers has changed.
     LiveChanged,
     /// A broker's metadata stream has opened or closed.
     ConnectionsChanged,
-    /// Every probed port of a broker refused the connection.
+    /// A liveness probe found that all of a broker's ports refuse connections, so the broker is
+    /// presumed dead.
     Probed(Probe),
     /// A server has reported seeing metadata that conflicts with this controller's image.
     Disputed,
@@ -80,7 +81,8 @@ struct RunningProbe {
 /// Why this controller stopped being the active controller.
 pub(crate) enum StepDown {
     Lost,
-    /// A mode switch was committed, so the target store takes over.
+    /// A mode switch was committed, so the leader of the new metadata store becomes the active
+    /// controller.
     Left(ModeRecord),
     Store(CommitError),
     Foreign(ForeignStore),
@@ -101,7 +103,8 @@ struct Committed {
     records: Vec<Record>,
     /// The metadata image after applying `records`.
     image: Arc<ClusterImage>,
-    /// The batch's next commit, if it needs several. `rest` holds the records after that commit.
+    /// The next commit of a batch that is too large for a single commit, or `None` if this was the
+    /// last. The field `rest` holds the batch's remaining records.
     next: Option<Commit>,
     rest: RemainingRecords,
 }
@@ -130,8 +133,8 @@ pub(crate) struct Term<'a> {
     received: Vec<Request>,
     queue: VecDeque<Request>,
     in_flight: Option<InFlight>,
-    /// How many of the next commands get a batch of their own, to find the one that made the
-    /// metadata store reject a batch.
+    /// The number of upcoming commands to commit individually instead of in a batch. This isolates
+    /// the command that made the metadata store reject a batch.
     unbatched_commands: usize,
     /// The brokers to fence in the next batch, each with its broker epoch and the reason.
     to_fence: BTreeMap<BrokerId, (i64, BrokerFailure)>,
@@ -158,8 +161,9 @@ impl<'a> Term<'a> {
         let mut queue = VecDeque::from_iter(features.map(Request::internal));
         let options = &driver.options;
         if committed.image.cluster_id.is_none() {
-            // Create the users before the cluster id, so that an interrupted bootstrap creates them
-            // again.
+            // Create the initial SCRAM users before writing the cluster id. If the bootstrap is
+            // interrupted, the cluster id is still missing, so the next controller repeats both
+            // steps.
             queue.extend(options.access.create_initial_users().map(Request::internal));
             let cluster_id = options.cluster_id.clone();
             queue.push_back(Request::internal(Command::FormCluster { cluster_id }));
@@ -184,8 +188,8 @@ impl<'a> Term<'a> {
             driver,
             committed,
             start,
-            // Recheck the store: servers may have reported conflicting metadata since the last
-            // check.
+            // Check the metadata store before the first batch, because servers may have reported
+            // conflicting metadata since the last check.
             disputed: true,
             received: Vec::with_capacity(BATCH_COMMANDS_MAX),
             queue,
@@ -285,7 +289,8 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Returns the record that commits the mode switch, if it is time to write it.
+    /// Returns the record that commits a mode switch, once the target store has caught up with the
+    /// metadata.
     fn successor(&mut self, switch: &mut watch::Receiver<State>) -> Option<ModeRecord> {
         let idle = self.in_flight.is_none();
         let state = switch.borrow_and_update();
@@ -375,14 +380,14 @@ impl<'a> Term<'a> {
         .boxed()
     }
 
-    /// Marks the command results that queued requests already have as committed. A request stays
-    /// queued with results if only some of its commands fitted into the last batch.
+    /// After a batch commits, marks the partial results of queued requests as committed. A queued
+    /// request has partial results if only some of its commands fitted into that batch.
     fn settle(&mut self) {
         self.queue.iter_mut().for_each(Request::settle);
     }
 
-    /// Handles a batch that the store rejected permanently, without writing anything. The offending
-    /// command gets an error, and the others are decided again.
+    /// Handles a batch that the metadata store rejected permanently, without writing anything. The
+    /// offending command gets an error, and the batch's other commands are processed again.
     fn handle_rejection(&mut self, reason: String) -> Result<(), StepDown> {
         let batch = self.in_flight.take().expect("only a batch in flight can be refused");
         if batch.records > 0 {
@@ -431,8 +436,9 @@ impl<'a> Term<'a> {
         let (committing, offset) = (decided_at.elapsed(), self.committed.offset);
         self.respond(finished);
         if before.level() < self.committed.image.level() {
-            // The feature level was raised, so the store may now be able to record this
-            // controller's term. Trigger another batch, which writes that record.
+            // The feature level was raised, so the metadata may now support the record that stores
+            // this controller's term. Queue a command, so that another batch runs and writes that
+            // record.
             self.queue.push_back(Request::internal(Command::Reconcile));
         }
         let metrics = &self.driver.metrics;
@@ -440,8 +446,8 @@ impl<'a> Term<'a> {
         metrics.committing.record(committing);
         metrics.processing.record(deciding + committing);
         metrics.records.add(records as u64);
-        // Count the elections in a separate task. That is slow after a broker failure, and must not
-        // delay sending the new leaders to the other brokers.
+        // Update the leader election metrics in a separate task. Counting the elections is slow
+        // after a broker failure, and must not delay sending the new leaders to the brokers.
         let (counting, from, to) = (metrics.clone(), before.clone(), self.committed.image.clone());
         tokio::spawn(async move { counting.committed(&from, &to) });
         let timing = format_args!(
@@ -524,8 +530,9 @@ impl<'a> Term<'a> {
     }
 
     /// Starts probing the ports of unfenced brokers, to detect exited processes. `wanted` selects
-    /// brokers by their number of metadata streams (`None`: never connected). A probe runs until
-    /// the broker connects or is fenced, because a process may exit well after its stream closes.
+    /// the brokers by their number of open metadata streams, which is `None` if a broker never
+    /// connected. A probe runs until the broker connects or is fenced, because a process may exit
+    /// well after its stream closes.
     fn probe_where(&mut self, wanted: impl Fn(Option<usize>) -> bool) {
         let unfenced: Vec<_> = self.unfenced().cloned().collect();
         for broker in unfenced {

@@ -36,8 +36,8 @@ pub struct Snapshot {
     pub image: Arc<ClusterImage>,
 }
 
-/// Identifies a committed state by generation and offset, regardless of the term. Each generation
-/// has its own store, with its own offsets.
+/// Identifies a committed metadata image by store generation and offset. The generation numbers the
+/// cluster's successive metadata stores, each of which has its own offsets.
 type StateId = (u32, Offset);
 
 impl Snapshot {
@@ -63,9 +63,9 @@ pub struct Change {
 pub struct Published {
     snapshot: Snapshot,
     change: Option<Change>,
-    /// Records of replica deletions in this term, which permit brokers to remove the logs. They are
-    /// keyed by offset and sequence, and kept here while the feature level is too low to persist
-    /// them.
+    /// The replica deletions of this controller term, keyed by offset and sequence number. A broker
+    /// needs such a record before it may remove a log. They are kept in memory while the feature
+    /// level is too low to persist them.
     deletion_proofs: OrdMap<(Offset, u64), DeletionProof>,
     full: OnceLock<Arc<[Bytes]>>,
     /// A cached, encoded delta to this image, with the ID of the older image that it starts from.
@@ -177,8 +177,8 @@ impl Publication {
         ring.iter().max_by_key(|it| (it.epoch, it.offset)).cloned()
     }
 
-    /// Ends all streams, because this controller is no longer active. The ring is kept, since
-    /// committed images stay valid under the next controller.
+    /// Ends all metadata streams, because this controller is no longer active. The cache of recent
+    /// images is kept, since committed images stay valid under the next controller.
     pub fn withdraw(&self) {
         self.current.send_replace(None);
     }
@@ -198,9 +198,9 @@ impl Publication {
         ring.iter().rev().find(|it| it.state() == (generation, offset)).cloned()
     }
 
-    /// Streams the changes after the image that the receiver has, while this controller is active
-    /// in the current epoch. Ends at once if it is not active. `leases` returns the leases that a
-    /// broker must hold for an image.
+    /// Streams the metadata changes that follow the receiver's current image. The stream ends when
+    /// this controller stops being active in the current epoch, or at once if it is not active.
+    /// `leases` returns the leases (heartbeats, znodes) that a broker must hold for a given image.
     pub fn stream(
         &self,
         has: Option<(ControllerEpoch, Offset)>,
@@ -209,8 +209,9 @@ impl Publication {
     ) -> impl Stream<Item = Result<MetadataBatch, Status>> + Send + 'static {
         let mut current = self.subscribe();
         let epoch = current.borrow_and_update().as_ref().map(|it| it.epoch);
-        // Send a full image if the receiver's metadata is more than one store generation old. Its
-        // offset may refer to a store that a recovery has replaced, so a delta could be wrong.
+        // Send a full image if the receiver's metadata comes from a store older than the previous
+        // one. A recovery may have replaced that store, so a delta from the receiver's offset could
+        // be wrong.
         let oldest = epoch.map_or(0, |it| it.generation.saturating_sub(1));
         let has = has.filter(|(epoch, _)| epoch.generation >= oldest);
         let sent = has.and_then(|(epoch, offset)| self.find(epoch.generation, offset));
@@ -238,8 +239,8 @@ struct Sending {
     current: watch::Receiver<Option<Arc<Published>>>,
     epoch: Option<ControllerEpoch>,
     sent: Option<Snapshot>,
-    /// The deletion proofs (evidence that lets a broker remove a log) before this offset were
-    /// already sent on this stream.
+    /// The offset from which this stream has yet to send deletion proofs (records that permit a
+    /// broker to remove a log).
     deletion_proofs_from: Offset,
     queue: VecDeque<MetadataBatch>,
     /// Returns how brokers must prove that they are alive (heartbeats, znodes) under a metadata
@@ -317,7 +318,7 @@ impl Connections {
         Some(connection.streams)
     }
 
-    /// Whether a registration has an open stream.
+    /// Whether the broker has an open metadata stream in this broker epoch.
     pub fn is_connected(&self, id: BrokerId, broker_epoch: i64) -> bool {
         self.streams(id, broker_epoch).is_some_and(|streams| streams > 0)
     }
@@ -327,8 +328,8 @@ impl Connections {
         self.0.borrow().values().map(|connection| connection.streams).sum()
     }
 
-    /// Forgets disconnected brokers when a term begins: a disconnect in an earlier epoch is not
-    /// relevant.
+    /// Removes the entries of disconnected brokers when this controller becomes active, because a
+    /// disconnect in an earlier controller epoch is irrelevant.
     pub fn begin(&self) {
         self.0.send_modify(|connections| connections.retain(|_, it| it.streams > 0));
     }

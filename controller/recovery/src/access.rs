@@ -1,5 +1,6 @@
-//! Finds users, ACLs and quotas that differ in a copy of the metadata that was not chosen for the
-//! recovery. The recovery undoes such changes, including revocations.
+//! Finds the changes to users, ACLs and quotas that a metadata recovery would undo, including
+//! revocations. These are changes that appear only in copies of the metadata that the recovery did
+//! not choose.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +21,9 @@ pub struct OmittedAccess {
 
 pub(crate) fn omitted(survey: &Survey, source: &ImageCopy) -> Vec<OmittedAccess> {
     let (mut omitted, mut listed) = (Vec::new(), BTreeSet::new());
-    // Compare only with metadata from the same store as `source`. A store that was bootstrapped
-    // empty has no users or ACLs, which would look as if all had been revoked.
+    // Compare only with copies of the metadata from the same store as the chosen copy (`source`). A
+    // store that was recreated empty has no users or ACLs, which would look as if all had been
+    // revoked.
     for copy in survey.possibly_newer(source).filter(|it| is_same_store(&it.image, &source.image)) {
         for subject in differences(&source.image, &copy.image) {
             if listed.insert(subject.clone()) {

@@ -35,7 +35,7 @@ pub struct Cluster {
     pub controllers: BTreeMap<ControllerId, String>,
 }
 
-/// The responses of the running controllers.
+/// The status responses of the running controllers, by controller id.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Quorum(
     pub(crate) BTreeMap<ControllerId, (DescribeQuorumReply, DescribeModeReply)>,
@@ -50,8 +50,8 @@ impl Quorum {
         self.0.values().filter_map(|(_, mode)| serde_json::from_str(&mode.hint).ok())
     }
 
-    /// The highest store generation that a controller has used or reserved. Each mode switch or
-    /// recovery starts a new one.
+    /// Returns the highest store generation that any controller has used or reserved. The
+    /// generation is a counter that increases with each mode switch or recovery.
     pub(crate) fn generation(&self) -> u32 {
         self.hints().map(|hint| hint.generation.max(hint.lost_before)).max().unwrap_or(0)
     }
@@ -127,8 +127,8 @@ impl Cluster {
         Err(Error::NoActiveController)
     }
 
-    /// Returns the copies of the metadata in a controller's stores and memory, and the newest one
-    /// that a broker sends it within `collect_ms`.
+    /// Returns the copies of the metadata that controller `id` has in its stores and in memory.
+    /// Also returns the newest copy that any broker sends to that controller within `collect_ms`.
     pub async fn read_copies(
         &self,
         id: ControllerId,
@@ -144,8 +144,8 @@ impl Cluster {
         .await
     }
 
-    /// Returns the copies of the metadata that a controller has collected, or `None` if it is of an
-    /// earlier release that lacks this request.
+    /// Returns the copies of the metadata that a controller has collected, or `None` if the
+    /// controller runs an older release that does not support this request.
     pub(crate) async fn collect_copies(
         &self,
         id: ControllerId,
@@ -224,15 +224,15 @@ impl Cluster {
     }
 }
 
-/// Adds a running controller to the voters, as soon as it has learned of the active controller's
-/// quorum.
+/// Adds a running controller to the quorum's voters. Retries for up to `REQUEST_TIMEOUT`, because
+/// that controller may not have discovered the quorum yet.
 pub async fn add_voter(cluster: &Cluster, id: ControllerId) -> Result<(), Error> {
     let endpoint = cluster.controllers.get(&id).ok_or(Error::NoController)?.clone();
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     loop {
         let active = cluster.wait_for_active().await?.answered_by;
-        // Check the voters first: an attempt that failed during a leader change may have been
-        // committed.
+        // Check whether the controller is already a voter, because an earlier attempt that failed
+        // during a leader change may still have been committed.
         if cluster.describe().await.voters().contains(&id) {
             return Ok(());
         }

@@ -65,12 +65,14 @@ pub struct CopySummary {
     pub offset: u64,
     pub topics: usize,
     pub partitions: usize,
-    /// `chosen`, or how this copy relates to the chosen one: `same`, `superseded`, `older`,
+    /// The role of this metadata copy in the recovery. It is `chosen` for the copy to recover from.
+    /// Any other copy is described relative to the chosen one: `same`, `superseded`, `older`,
     /// `newer`, `diverged` or `another store`.
     pub status: &'static str,
 }
 
-/// A partition, and the brokers whose logs it waits for.
+/// A leaderless partition, and the brokers whose logs are needed before a leader can be elected
+/// cleanly.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Waiting {
     pub topic: Arc<str>,
@@ -135,9 +137,9 @@ impl Plan {
         })
     }
 
-    /// Whether this plan warned the operator that the partition's logs on all of `brokers` are
-    /// unavailable, either as missing logs or as unresponsive brokers. The plan can miss a loss,
-    /// because a broker may open its logs, and find one missing, only after the recovery.
+    /// Whether this recovery plan told the operator that the partition's log is unavailable on each
+    /// of `brokers`, because the log is missing or the broker does not respond. This can be false
+    /// despite a loss, because a broker may discover a missing log only after the recovery.
     pub(crate) fn shows_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
         let key = (&partition.id.topic, partition.id.partition);
         self.waiting.binary_search_by_key(&key, |it| (&it.topic, it.partition)).is_ok_and(|index| {
@@ -147,7 +149,8 @@ impl Plan {
         })
     }
 
-    /// Whether the operator's approval of the plan `confirmed` also covers this plan.
+    /// Whether this recovery plan needs no new approval, because it does nothing beyond the plan
+    /// that the operator already approved (`confirmed`).
     pub(crate) fn is_covered_by(&self, confirmed: &Self) -> bool {
         self.replaces_store == confirmed.replaces_store
             && self.image.topics == confirmed.image.topics
@@ -159,8 +162,9 @@ impl Plan {
 }
 
 /// Chooses the copy of the metadata to recover from. Unless `name` selects one, this is the copy
-/// that includes what the most brokers have seen, because brokers hold the data. The highest epoch
-/// and offset are not enough, since an empty or restored store may have them.
+/// that equals or extends the metadata of the most brokers, because brokers hold the data. Choosing
+/// the highest epoch and offset would be unsafe, since an empty or restored store may have the
+/// highest.
 fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, Error> {
     if let Some(name) = name {
         if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.reports().is_empty() {
@@ -173,8 +177,8 @@ fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, E
     }
     let is_rejected = survey.store_rejected;
     let rank = |copy: &&ImageCopy| {
-        // Rank each metadata copy by how many servers' metadata it includes. Ignore servers that
-        // know no topics, because they have no data to lose.
+        // Rank each copy of the metadata by the number of servers whose metadata it equals or
+        // extends. Ignore servers whose metadata has no topics, because they have no data to lose.
         let with_topics = || survey.images().filter(|it| !it.image.topics.is_empty());
         let continued =
             |origin| with_topics().filter(|it| it.origin == origin && copy.continues(it)).count();
@@ -200,7 +204,8 @@ fn is_intact(survey: &Survey, served: &ImageCopy, best: &ImageCopy) -> bool {
     !is_edited && served.continues(best) && exports.all(|it| served.continues(it))
 }
 
-/// Adds the brokers that joined after the chosen copy was made: partitions may have moved to them.
+/// Adds to `image` the brokers that registered after `source`, the metadata chosen for the
+/// recovery, was written. Partitions may have been reassigned to those brokers.
 fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
     let newer = survey
         .images()
@@ -214,9 +219,10 @@ fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
 
 /// Clears all ISRs in the recovered metadata, because they may be outdated.
 ///
-/// If a partition's broker may have newer metadata than `source`, the last known leader is cleared
-/// too, which makes the election wait for all brokers. Otherwise the replica list is known to be
-/// complete, because a new replica can fetch only from a leader that knows of it.
+/// If a broker that hosts the partition may have newer metadata than `source` (the copy being
+/// recovered), the replica list may be incomplete. The last known leader is then cleared too, which
+/// makes the election wait for all brokers. Otherwise the replica list is complete, because a new
+/// replica can fetch only from a leader whose metadata lists it.
 fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
     let is_covered = |it: &&ImageCopy| {
         it.position.epoch.generation == source.position.epoch.generation && source.continues(it)
@@ -239,8 +245,8 @@ fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &Image
     }
 }
 
-/// Raises the counters to the highest in any copy of the metadata, so that producer ids and broker
-/// epochs are never reused, and feature levels never go back.
+/// Raises the producer id, broker epoch and feature level counters to the highest values in any
+/// copy of the metadata. Ids and epochs are then never reused, and feature levels never decrease.
 fn raise_counters(image: &mut ClusterImage, survey: &Survey) {
     let images = || survey.images().map(|it| &*it.image);
     if let Some(ids) = images().filter_map(|it| it.producer_ids.as_deref()).max_by_key(|it| it.next)

@@ -19,9 +19,9 @@ use crate::survey::{Survey, settled_quorum};
 use crate::topics::{OmittedConfig, OmittedTopic, RestoredTopic};
 use metadata_copy::{ImageCopy, Origin};
 
-/// How far a recovery advances the metadata store's generation number, to get an unused one. Each
-/// mode switch adds one: the surviving servers may have missed a switch, and another may have
-/// begun.
+/// How many store generation numbers a recovery skips, so that its new metadata store gets an
+/// unused one. Each mode switch uses one number. The surviving servers may have missed one
+/// completed switch, and a second may have begun.
 const GENERATIONS_SKIPPED: u32 = 2;
 /// How long to wait for running brokers to open and report their logs. The controller still elects
 /// leaders after this timeout.
@@ -33,8 +33,8 @@ pub trait Operator {
     /// Shows each new recovery plan to the operator, even a plan that changes nothing.
     fn show(&mut self, _plan: &Plan) {}
 
-    /// Asks whether to carry out the plan. Called before the first change, and again if a copy of
-    /// the metadata that arrives late changes the plan.
+    /// Asks the operator whether to carry out the recovery plan. Called before the first change,
+    /// and again if newly received metadata changes the plan.
     fn confirm(&mut self, plan: &Plan) -> bool;
 
     fn progress(&mut self, _step: &str) {}
@@ -108,7 +108,8 @@ pub async fn recover(
     if !recovery.operator.confirm(&plan) {
         return Err(Error::Declined);
     }
-    // Refresh the plan, because the operator may have taken a long time to confirm.
+    // Recompute the recovery plan, because the cluster may have changed while the operator was
+    // deciding whether to confirm it.
     plan = recovery.refresh(&plan).await?;
     if plan.replaces_store {
         plan = recovery.replace_store(plan).await?;
@@ -221,8 +222,9 @@ impl<O: Operator> Recovery<'_, O> {
         Ok(())
     }
 
-    /// The controller elects clean leaders by itself. This waits for them, requests the unclean
-    /// elections that the operator has accepted, and returns the partitions that remain offline.
+    /// Waits for the clean leader elections, which the controller performs by itself. Also requests
+    /// the unclean elections that the operator has accepted. Returns the partitions that remain
+    /// offline.
     async fn elect_leaders(&mut self, plan: &Plan) -> Result<Vec<Waiting>, Error> {
         let (accept, silent) = (self.options.accept_data_loss, &plan.silent_brokers);
         let deadline = Instant::now() + ELECTION_TIMEOUT;
@@ -268,9 +270,9 @@ impl<O: Operator> Recovery<'_, O> {
                         partition.replicas.clone()
                     }
                     Verdict::Pending(brokers) => {
-                        // Keep polling if an awaited broker is running. Also do so if data loss is
-                        // accepted, because an unclean election waits for unresponsive brokers to
-                        // be fenced.
+                        // Keep polling if a broker that the election waits for is running. Also
+                        // keep polling if the operator accepts data loss, because an unclean
+                        // election must wait until unresponsive brokers are fenced.
                         is_pending |= accept || brokers.iter().any(|id| reports.contains_key(id));
                         brokers
                     }

@@ -14,14 +14,14 @@ use crate::Error;
 use crate::cluster::{Cluster, POLL_INTERVAL, Quorum};
 use metadata_copy::{ImageCopy, Origin};
 
-/// How long to wait for the quorum to settle. By then an intact store has an active controller, and
-/// the controller of a lost one has resigned.
+/// How long to wait for a controller election to finish. After this time, an intact metadata store
+/// has an active controller, and a controller whose store was lost has resigned.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// A broker counts as silent if it has not responded this long after the previous broker's
-/// response.
+/// How long to wait for another broker's metadata after the last response. Brokers that have not
+/// responded by then are treated as unreachable.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an older controller should collect the brokers' metadata. Older releases need this
-/// duration in advance.
+/// How long a controller of an older release should collect the brokers' metadata, in milliseconds.
+/// Such a controller must be given the duration in the request.
 const COLLECT_MS: u32 = 2000;
 
 #[derive(Debug, Default)]
@@ -96,8 +96,9 @@ impl Survey {
         let collection = Uuid::new_v4().as_u64_pair().1;
         let mut received: Vec<BrokerId> = Vec::new();
         let mut deadline = Instant::now() + BROKER_TIMEOUT;
-        // Collect at least until this time, so that every broker that is searching for a controller
-        // can contact one, even a broker that the known metadata does not list.
+        // Collect the brokers' metadata at least until this time, even if all known brokers have
+        // responded. This gives a broker that the surviving metadata does not list time to contact
+        // a controller.
         let earliest = Instant::now() + 5 * POLL_INTERVAL;
         while Instant::now() < deadline {
             for id in self.quorum.running() {
@@ -152,8 +153,8 @@ impl Survey {
     }
 }
 
-/// Waits until it is clear whether a controller is active. One that has just lost its store may
-/// still claim to be.
+/// Waits until the controllers' responses show reliably whether there is an active controller. A
+/// controller that has just lost its metadata store may briefly still report itself as active.
 pub(crate) async fn settled_quorum(cluster: &Cluster) -> Result<Quorum, Error> {
     let start = Instant::now();
     let mut leaderless_since = start;

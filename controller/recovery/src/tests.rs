@@ -1,4 +1,5 @@
-//! Tests of recovery plans for various survey results, and of the elections that follow.
+//! Tests of the recovery plans for different sets of surviving metadata and logs, and of the leader
+//! elections that follow.
 
 use std::sync::Arc;
 
@@ -47,7 +48,8 @@ fn bootstrapped() -> ClusterImage {
     ClusterImage::from_records(&[Record::Cluster(metadata::Cluster { id: "id".into() })])
 }
 
-/// Brokers 1 to 3; every topic has one partition on brokers 1 and 2.
+/// Builds a metadata image with brokers 1 to 3. Every topic has one partition, with replicas on
+/// brokers 1 and 2.
 fn image(topics: &[TestTopic]) -> ClusterImage {
     let mut image = bootstrapped();
     (1..=3).for_each(|id| image.apply(&broker(id, false)));
@@ -80,8 +82,8 @@ fn of_broker(id: i32, offset: u64, known: &[TestTopic], on_disk: &[(TestTopic, i
     ImageCopy { logs: Some(report(id, &logs)), ..copy(Origin::Broker, id, offset, image(known)) }
 }
 
-/// Builds the input to a recovery plan from these metadata copies. A controller whose copy came
-/// from its memory counts as the active one.
+/// Builds the input to a recovery plan from these metadata copies. A controller that supplies a
+/// copy with `Origin::Memory` is marked as the active controller.
 fn survey(copies: impl IntoIterator<Item = ImageCopy>) -> Survey {
     let mut survey = Survey::default();
     for copy in copies {
@@ -213,9 +215,9 @@ fn a_silent_broker_does_not_block_a_verified_assignment() {
     assert_eq!((plan.silent_brokers, plan.waiting), (vec![3], vec![]));
 }
 
-/// Plans a recovery with an intact store, and returns the brokers that a leaderless partition waits
-/// for. Its last eligible replica, on broker 1, shut down uncleanly. `logs` are those of brokers 1,
-/// 2 and so on.
+/// Plans a recovery with an intact metadata store, and returns the brokers that a leaderless
+/// partition waits for. The partition's only eligible replica is on broker 1, which shut down
+/// uncleanly. `logs` lists the partition's log state on each broker, starting with broker 1.
 fn waiting_for(states: ReplicaStates, logs: &[LogState]) -> Vec<i32> {
     let mut image = image(&[ORDERS]);
     let (elr, states) = (vec![1].into(), states.into());
@@ -459,7 +461,8 @@ async fn a_copy_arrives_whole_or_not_at_all() {
     assert!(receive(&messages[1..]).await.is_err() && receive(&messages[..2]).await.is_err());
 }
 
-/// A restarted controller still reports the leader that it followed before.
+/// One controller's report of the leader is not enough, because a restarted controller still
+/// reports its last known leader, which may be dead.
 #[test]
 fn a_leader_counts_only_if_a_majority_of_the_voters_follows_it() {
     let followed = |views: &[(i32, i32)]| {

@@ -46,13 +46,13 @@ pub struct OmittedConfig {
     pub values: BTreeMap<String, String>,
 }
 
-/// The logs of one topic id on all brokers.
+/// The partition logs that the brokers reported for one topic id.
 #[derive(Default)]
 struct Logs {
     name: Arc<str>,
     holders: BTreeMap<i32, Vec<BrokerId>>,
-    /// Whether a broker holds one of these logs as a replica, not as a stray (an unassigned log).
-    /// Offline and unopened logs count too.
+    /// Whether any broker holds a log of this topic as an assigned replica, even an offline or
+    /// unopened one. False if all the logs are strays (kept on disk but not served).
     in_use: bool,
 }
 
@@ -77,8 +77,9 @@ pub(crate) fn missing(
             || survey.images().filter(|it| it.image.topic_names.contains_key(id));
         let definition = copies_with_topic()
             .max_by_key(|it| (it.image.topic_by_id(id).map(|it| it.partitions), it.position));
-        // Infer whether the topic was deleted: below feature level 2 the metadata keeps no record
-        // of a deletion, and a broker that was down keeps the topic's logs.
+        // Infer whether the topic was deleted, because its logs on disk do not show that it still
+        // exists. A broker that was down keeps a deleted topic's logs, and below feature level 2
+        // the metadata keeps no record of deletions.
         let seems_deleted = match definition {
             _ if known.is_some() => false,
             Some(_) => copies_with_topic().all(|it| {
@@ -89,8 +90,9 @@ pub(crate) fn missing(
             }),
             None => !logs.in_use && !was_recovered && source.origin != Origin::Logs,
         };
-        // The metadata may list this topic name under another ID. That entry is obsolete if none of
-        // its brokers has its logs: the topic has since been deleted and created again.
+        // The metadata may list this topic name with a different topic id. That entry is obsolete
+        // if no broker has logs for that id, which means that the topic was deleted and created
+        // again.
         let is_obsolete = |other: &Uuid| {
             let mut replicas = image.partitions_of(name).flat_map(|it| &it.replicas);
             replaces_store

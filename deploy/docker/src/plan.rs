@@ -30,7 +30,8 @@ const ONE_REPLICA: [Setting<i32>; 3] = [
 pub struct Facts {
     /// The role (broker or controller) given as the container's command, if any.
     pub role: Option<Role>,
-    /// Whether the variables follow Bitnami's image, whose defaults are Kafka's sample config.
+    /// Whether the environment variables are those of Bitnami's Kafka image, which takes its
+    /// defaults from Kafka's sample config.
     pub bitnami: bool,
     pub host_name: String,
     /// This container's own address, where it is known.
@@ -67,7 +68,8 @@ pub enum Trust {
     Given,
     /// The container is the whole cluster, so it generates its own secret.
     OwnSecret,
-    /// No authentication: any client that reaches a server can act as a server.
+    /// Servers do not authenticate each other, so any client that can connect can impersonate a
+    /// broker or controller.
     Anybody,
 }
 
@@ -84,8 +86,8 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
     let container = Container::new(settings, facts);
     let roles = roles(settings, facts.role);
     let both = roles.len() == 2;
-    // A single controller may serve many brokers, so assume a single broker only if the internal
-    // topics have one replica.
+    // Assume a single-broker cluster only if the offsets topic has replication factor 1. The number
+    // of controllers does not tell, because one controller may serve many brokers.
     let single = settings.get(ONE_REPLICA[0]) == 1 || container.fills_in(ONE_REPLICA[0]);
     let expects_controllers = facts.initial_quorum == InitialQuorum::Standalone
         && settings.get(setting!("controller.quorum.bootstrap.servers")).len() > 1;
@@ -95,8 +97,9 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
         () if has(settings, setting!("janus.cluster.secret.file")) => Trust::Given,
         () if settings.get(setting!("janus.insecure")) => Trust::Given,
         () if alone => Trust::OwnSecret,
-        // Do not disable authentication between servers if a listener is secured. Kafka has no
-        // controller port in ZooKeeper mode, so users would not expect an open one.
+        // Keep authentication between servers enabled if the user has secured any listener. Kafka
+        // has no controller port in ZooKeeper mode, so users would not expect an unauthenticated
+        // one.
         () if container.zookeeper && container.has_secured_listener() => Trust::Given,
         () => Trust::Anybody,
     };
@@ -120,8 +123,8 @@ fn roles(settings: &Settings, command: Option<Role>) -> Vec<Role> {
     match settings.get(setting!("process.roles"))[..] {
         ["broker"] => vec![Role::Broker],
         ["controller"] => vec![Role::Controller],
-        // Start both by default: Kafka brokers in ZooKeeper mode set no role, and any can be the
-        // controller.
+        // Run both a controller and a broker by default. Kafka brokers in ZooKeeper mode set no
+        // `process.roles`, and any of them can become the controller.
         _ => vec![Role::Controller, Role::Broker],
     }
 }
@@ -130,7 +133,8 @@ fn roles(settings: &Settings, command: Option<Role>) -> Vec<Role> {
 struct Container<'a> {
     settings: &'a Settings,
     facts: &'a Facts,
-    /// Whether the user configured nothing. As in Apache's image, the broker then serves localhost.
+    /// Whether the user configured no settings. As in Apache's image, the broker then advertises
+    /// localhost.
     untouched: bool,
     zookeeper: bool,
     /// The configured listeners, or those that a Kafka image would default to.
@@ -217,15 +221,16 @@ impl<'a> Container<'a> {
     fn controller(&self) -> Program {
         let advertised = self.advertised.iter().find(|it| it.name == self.control.name);
         let advertised = advertised.cloned().unwrap_or_else(|| self.advertised_control());
-        // Omit the broker's listeners, for which the controller would need advertised addresses.
+        // Give the controller only its own listener. If it inherited the broker's listeners, it
+        // would require advertised addresses for them.
         let mut settings = vec![
             ("process.roles", "controller".to_owned()),
             ("listeners", self.control.to_string()),
             ("advertised.listeners", advertised.to_string()),
         ];
         if !has(self.settings, setting!(INTER_BROKER)) {
-            // Name the listener on which controllers probe broker liveness. Janus would default to
-            // the first.
+            // Set the inter-broker listener explicitly, because controllers probe broker liveness
+            // on it. Janus would otherwise use the broker's first listener.
             settings.push((INTER_BROKER, self.inter_broker().to_owned()));
         }
         let map = setting!("listener.security.protocol.map").allow_static();
@@ -304,8 +309,8 @@ impl<'a> Container<'a> {
                 let own = advertised.cloned().unwrap_or_else(|| self.reachable_control());
                 vec![format!("{id}@{}", own.address())]
             }
-            // Return no voters: the bootstrap servers' IDs are unknown. The controller logs what to
-            // set.
+            // Return no voters, because their node IDs cannot be derived from the bootstrap
+            // servers. The controller then logs which setting is missing.
             _ => Vec::new(),
         }
     }

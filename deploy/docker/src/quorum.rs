@@ -28,7 +28,7 @@ pub enum InitialQuorum {
 pub struct OtherOptions {
     /// The values of `--add-scram`, which contain passwords.
     pub add_scram: Vec<String>,
-    /// The names of the `kafka-storage.sh format` options that were given but have no effect.
+    /// The names of the `kafka-storage.sh format` options that the user passed but Janus ignores.
     pub ignored: Vec<String>,
 }
 

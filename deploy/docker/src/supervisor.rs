@@ -43,7 +43,8 @@ pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
         }
     };
     let controller = code(stop(&mut controller).await?);
-    // Prefer the status of the server that failed: the other was only stopped as a result.
+    // If one server failed, return its exit status, because the other server was only stopped as a
+    // result.
     Ok(failed.map_or(broker.max(controller), code))
 }
 

@@ -10,8 +10,8 @@ use config::directory::{self, ClusterId, DirectoryError};
 use config::{LITERAL_VARIABLES, Role};
 use uuid::Uuid;
 
-/// The (mount point, data directory) pairs of Kafka's images. Janus's own comes last, because it is
-/// always mounted, if only as an anonymous volume.
+/// The (mount point, data directory) pairs of the Kafka images, in order of priority. The Janus
+/// image's pair is last, because that path is always mounted, at least as an anonymous volume.
 const PLACES: [(&str, &str); 5] = [
     ("/bitnami/kafka/data", "/bitnami/kafka/data"),
     ("/bitnami/kafka", "/bitnami/kafka/data"),
@@ -27,8 +27,9 @@ pub fn data_folder(mounts: &str) -> PathBuf {
     found.unwrap_or(&PLACES[PLACES.len() - 1]).1.into()
 }
 
-/// Formats and returns one server's directory below `base`. An older volume from a single-server
-/// container keeps its data directly in `base`. A new controller gets the users in `add_scram`.
+/// Formats and returns one server's data directory below `base`. If an older single-server
+/// container stored its data directly in `base`, that layout is kept. A new controller is formatted
+/// with the SCRAM users in `add_scram`.
 pub fn prepare(
     base: &Path,
     role: Role,
@@ -91,7 +92,8 @@ fn format_with_users(
         .args(["format", "--config=/dev/null"])
         .arg(format!("--cluster-id={cluster_id}"))
         .args(add_scram.iter().map(|user| format!("--add-scram={user}")))
-        // Clear the environment, whose variables may name other directories.
+        // Clear the environment, because its `KAFKA_*` variables could make `janus format` use
+        // other directories.
         .env_clear()
         .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
         .env("KAFKA_NODE_ID", node_id.to_string())
@@ -106,9 +108,9 @@ fn format_with_users(
     Ok(())
 }
 
-/// Parses a cluster ID. Kafka accepts any text but Janus needs 16 bytes, so other text is mapped to
-/// an ID deterministically. The four spare base64 bits are ignored, because many sample files set
-/// them.
+/// Parses a cluster ID. Kafka accepts any text, but Janus needs 16 base64-encoded bytes, so any
+/// other text is mapped to an ID deterministically. The 4 unused bits of the last base64 character
+/// are ignored, because many sample files set them.
 pub fn cluster_id(text: &str) -> ClusterId {
     let canonical = |last: char| match last {
         'A'..='P' => 'A',

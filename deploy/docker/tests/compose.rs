@@ -166,8 +166,8 @@ fn variables<const N: usize>(variables: [(&str, &str); N]) -> Variables {
     variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
-/// The controller must not inherit a client listener that is bound to every interface, as in most
-/// KRaft compose files. Only the broker advertises that listener.
+/// Most KRaft compose files bind the client listener to every interface. The controller must not
+/// inherit that listener, which only the broker advertises.
 #[test]
 fn clients_listeners_on_every_interface_are_none_of_the_controllers() {
     let (plan, servers) = start(variables([
@@ -181,7 +181,8 @@ fn clients_listeners_on_every_interface_are_none_of_the_controllers() {
     let listener = &servers[0].listeners.listeners[0];
     assert_eq!((&*listener.advertised_host, listener.port), ("kafka-1", 9093));
     assert_eq!(servers[0].listeners.listeners.len(), 1);
-    // No secret is generated: internal topics have three replicas, so other brokers are expected.
+    // Expect no generated cluster secret. The internal topics have three replicas, so the cluster
+    // must include brokers in other containers.
     assert_eq!(plan.trust, Trust::Anybody);
 }
 

@@ -9,8 +9,8 @@ use metadata::log_report::LogReport;
 use metadata::{Cluster, ClusterImage, ControllerEpoch, Position, Record, codec};
 use tonic::Status;
 
-/// The maximum size of a copy of the cluster metadata received over gRPC. A million partitions take
-/// a tenth of this.
+/// The maximum size of a copy of the cluster metadata received over gRPC. The metadata of a million
+/// partitions is about a tenth of this limit.
 const BYTES_MAX: usize = 1 << 30;
 /// The maximum number of partition logs reported in one message: 1.5 MB with the longest topic
 /// names.
@@ -23,7 +23,8 @@ pub enum Origin {
     /// No metadata is used, so all topics are restored from the brokers' partition logs. This
     /// placeholder has only the cluster id, and is never sent over gRPC.
     Logs,
-    /// The metadata that a broker had before a lost metadata store was last rebuilt.
+    /// An older copy that a broker kept from before the last metadata recovery replaced the
+    /// metadata store.
     Superseded,
     Export,
     /// The store to which a mode switch was copying the metadata.
@@ -61,7 +62,8 @@ pub struct ImageCopy {
     /// The id of the broker or controller that has this copy; -1 for an exported file.
     pub node: i32,
     pub position: Position,
-    /// The hash of the whole image. It is set even in a summary, which omits the image.
+    /// The hash of the complete metadata image. It is set even if the sender was asked to omit the
+    /// image itself.
     pub fingerprint: u64,
     /// The cluster metadata. Empty if the sender was asked to omit it, or is a broker that has
     /// none.
@@ -112,8 +114,9 @@ impl ImageCopy {
                 identity::is_same_store(&earlier.image, &self.image)
                     || earlier.image.brokers.is_empty()
             }
-            // An export omits the `ModeRecord`, so it can look edited although its metadata is
-            // unchanged. At the same offset, compare the images' hashes, which ignore that record.
+            // A hash mismatch does not prove an edit if either side is an exported file, because
+            // exports omit the `ModeRecord`. If the offsets are equal, compare `hash()` instead,
+            // which ignores that record.
             Err(conflict) if conflict.kind == ConflictKind::Edited => {
                 [self.origin, earlier.origin].contains(&Origin::Export)
                     && (self.position.offset != earlier.position.offset

@@ -25,7 +25,8 @@ const METADATA_VERSION_MAX: Level = 33;
 /// The states of an unfinished ZooKeeper migration (KIP-866): `MIGRATION` and `PRE_MIGRATION`.
 const MIGRATING: [i8; 2] = [1, 2];
 
-/// The result of converting an item of Kafka's metadata. An error says why Janus has no equivalent.
+/// The result of converting an item of Kafka's metadata. The error explains why Janus cannot
+/// represent the item.
 type Converted<T> = Result<T, Box<dyn Error>>;
 
 /// The metadata at the end of one node's log, including records that may be uncommitted.
@@ -39,7 +40,8 @@ pub struct KraftMetadata {
     pub voters: Vec<i32>,
     /// Kafka's finalized features.
     pub features: Levels,
-    /// Describes each entry that the image lacks because Janus cannot apply it.
+    /// A description of each Kafka metadata entry that Janus does not support, and that is
+    /// therefore missing from `image`.
     pub unsupported: Vec<String>,
 }
 
@@ -158,7 +160,8 @@ fn config(kind: i8, name: &str, values: BTreeMap<String, String>) -> Converted<R
 }
 
 fn acl(acl: &Acl) -> Converted<AclBinding> {
-    // Reject an address range: it would match no client here, so a deny rule would be lost.
+    // Reject an ACL whose host is an address range (CIDR). Janus does not match ranges, so a deny
+    // rule would silently stop applying.
     if acl.host.contains('/') {
         return Err("Janus does not match ranges of addresses".into());
     }

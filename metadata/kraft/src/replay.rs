@@ -68,7 +68,8 @@ impl Replay {
                 return Ok(());
             }
             check_offset(header.base_offset, self.end.offset)?;
-            // The epoch may increase only at a control batch, which each new leader writes first.
+            // Check the leader epoch. It may increase only at a control batch, because each new
+            // leader writes one first.
             let (before, epoch) = (self.end.epoch, header.partition_leader_epoch);
             if epoch < before || (epoch > before && !header.is_control()) {
                 return Err(corrupt(format!("epoch {epoch} cannot follow epoch {before}")));

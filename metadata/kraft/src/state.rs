@@ -1,7 +1,7 @@
 //! Decodes Kafka's metadata records (KIP-631), and keeps the state that they describe.
 //!
-//! Values stay as Kafka wrote them, so that one which Janus rejects does no harm if a later record
-//! removes it.
+//! Values are not validated or converted here. A value that Janus does not support therefore causes
+//! no error if a later record removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,7 +143,8 @@ impl State {
                 };
             }
             (PRODUCER_IDS, 0) => {
-                // Ignore which broker got the block, because Kafka's snapshots do not keep that.
+                // Ignore which broker was allocated the block of producer ids, because Kafka's
+                // snapshots do not keep that either.
                 let (_broker, _broker_epoch, next) = (d.i32()?, d.i64()?, d.i64()?);
                 self.producer_ids = Some(ProducerIds { next, broker: -1, broker_epoch: -1 });
             }
@@ -151,8 +152,8 @@ impl State {
             (DELEGATION_TOKEN, 0) => _ = self.delegation_tokens.insert(token_id(d)?),
             (REMOVE_DELEGATION_TOKEN, 0) => _ = self.delegation_tokens.remove(&string(d)?),
             (ZK_MIGRATION_STATE, 0) => self.zk_migration_state = d.i8()?,
-            // Ignore these records: servers register again with Janus, and leaders are elected by
-            // comparing logs.
+            // Ignore records about registrations, fencing and ELRs. After the import, servers
+            // register again, and partition leaders are elected by comparing the replicas' logs.
             (BROKER_REGISTRATION_CHANGE, 0..=3)
             | (FENCE_BROKER | UNFENCE_BROKER | CLEAR_ELR | NO_OP, 0)
             | (REGISTER_CONTROLLER | UNREGISTER_CONTROLLER, 0) => {}

@@ -1,4 +1,5 @@
-//! Reads a log that Kafka 4.3 wrote (`tests/fixtures/create-kraft`), also with damage and added records.
+//! Tests that read a metadata log written by Kafka 4.3 (`tests/fixtures/create-kraft`): unchanged,
+//! corrupted, and with added records.
 
 use std::fs;
 use std::path::PathBuf;
@@ -72,7 +73,7 @@ fn the_snapshot_and_the_log_agree_on_what_was_kept() {
         image.credentials.len(),
         image.quotas.len(),
     ];
-    // The user has a credential for each mechanism.
+    // Expect two credentials, because the fixture's user has one for each SCRAM mechanism.
     assert_eq!(counts, [1, 1, 2, 1]);
     assert_eq!(image.feature_levels.as_ref().unwrap().level("transaction.version"), 2);
     // The partition has no leader, because its only broker was shut down.

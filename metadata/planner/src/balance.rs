@@ -1,5 +1,6 @@
-//! Balances a cluster by these goals, each without harming the earlier ones: racks, replicas of each topic, bytes,
-//! all replicas, preferred leaders. Every step reduces the variance of its goal, so each loop ends.
+//! Plans reassignments that balance a cluster. The goals, in order of priority, are an even spread
+//! of: racks, each topic's replicas, bytes, all replicas, and preferred leaders. No step worsens a
+//! higher-priority goal. Every step reduces the variance for its own goal, so each loop terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -7,8 +8,8 @@ use std::ops::RangeInclusive;
 use super::load::Load;
 use super::{Brokers, Placement, Sizes, changed};
 
-/// A broker counts as balanced if the total size of its replicas differs from the mean by at most
-/// the mean divided by this number (4 %). Balanced brokers are less than 10 % apart.
+/// The tolerance for data balance, as a divisor of the mean bytes per broker. A broker is balanced
+/// if it is within 1/25 (4 %) of the mean, so balanced brokers differ by less than 10 %.
 const TOLERANCE_DIVISOR: u64 = 25;
 const TOLERANCE_BYTES_MIN: u64 = 64 << 10;
 /// The maximum number of searches for replicas to swap, each of which reads the whole assignment.
@@ -24,8 +25,9 @@ pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Ve
     let even = mean.saturating_sub(tolerance)..=mean + tolerance;
     let mut searches = SWAP_SEARCHES_MAX;
     loop {
-        // First try moves of at most half the gap between two brokers. They cannot overshoot, so
-        // few bytes are copied.
+        // First move only replicas that are at most half the size difference between the two
+        // brokers. Such moves cannot reverse the imbalance, which keeps the amount of copied data
+        // low.
         for divisor in [2, 1] {
             move_replicas(&mut load, |load, index, source| {
                 level_bytes(load, index, source, &even, divisor)
@@ -68,15 +70,15 @@ fn spread_topic(load: &Load<'_>, index: usize, source: i32) -> Option<i32> {
     })
 }
 
-/// The brokers to which the replica of partition `index` on `source` can move, and that have fewer
-/// replicas of its topic than `source` has.
+/// Returns the brokers that can take over `source`'s replica of partition `index`. Only brokers
+/// with fewer replicas of that topic than `source` qualify, so the move cannot unbalance the topic.
 fn neutral_targets(load: &Load<'_>, index: usize, source: i32) -> impl Iterator<Item = i32> {
     let replicas = move |id| load.in_topic(index, id).replicas;
     load.targets(index, source).filter(move |id| replicas(*id) < replicas(source))
 }
 
-/// How many more bytes `source` has than `target`, if `source` is above the balanced range `even`
-/// or `target` is below it.
+/// Returns how many more bytes broker `source` holds than broker `target`. Returns `None` unless
+/// `source` is above the balanced range `even`, or `target` is below it.
 fn excess(load: &Load<'_>, source: i32, target: i32, even: &RangeInclusive<u64>) -> Option<u64> {
     let (more, fewer) = (load.total(source).bytes, load.total(target).bytes);
     more.checked_sub(fewer).filter(|_| more > *even.end() || fewer < *even.start())

@@ -1,5 +1,5 @@
-//! The brokers' racks and availability, for replica placement. A broker's rack counts even if the
-//! broker may get no new replicas.
+//! The brokers' racks and availability, for replica placement. Racks are tracked even for brokers
+//! that may get no new replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ pub enum Availability {
     Available,
     /// The broker gets no new replicas, because it is cordoned, being drained or shutting down.
     Excluded,
-    /// No replica is moved to the broker. A new partition uses it only if its rack has no other
-    /// broker left.
+    /// The broker is fenced, so no existing replica is moved to it. A new partition is placed on it
+    /// only if its rack has no unfenced broker left.
     Fenced,
 }
 
@@ -21,7 +21,8 @@ pub struct Broker {
     pub availability: Availability,
 }
 
-/// The registered brokers. A replica can be on a broker that is missing here, in an unknown rack.
+/// The registered brokers, by id. A partition may have a replica on an unregistered broker, whose
+/// rack is then unknown.
 #[derive(Clone, Debug, Default)]
 pub struct Brokers(BTreeMap<i32, Broker>);
 
@@ -31,7 +32,8 @@ impl Brokers {
         self.0.insert(id, Broker { rack: rack.map(str::to_owned), availability });
     }
 
-    /// Keeps new replicas away from a broker that is available.
+    /// Marks an available broker as excluded, so that it gets no new replicas. A fenced broker is
+    /// left unchanged.
     pub fn exclude(&mut self, id: i32) {
         if let Some(broker) = self.0.get_mut(&id)
             && broker.availability == Availability::Available

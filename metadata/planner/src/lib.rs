@@ -1,8 +1,8 @@
 //! Decides which brokers hold the replicas of a partition. No I/O.
 //!
 //! The controller places new partitions with [`stripe()`]. Tools plan reassignments with
-//! [`balance()`] and [`drain`], which move as little as they can. All work on the same [`Brokers`],
-//! and none puts a partition into fewer racks while it has a choice.
+//! [`balance()`] and [`drain`], which move as few replicas as possible. All three take the same
+//! [`Brokers`] input, and none reduces the number of racks that a partition spans unless it must.
 
 mod balance;
 mod brokers;
@@ -32,7 +32,8 @@ pub struct Placement {
     pub replicas: Vec<i32>,
 }
 
-/// A broker cannot be drained until another one becomes available.
+/// The error when a broker cannot be drained, because no other broker is available to take one of
+/// its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{topic}-{partition} has replication factor {replication_factor}, and no other broker is \
@@ -45,7 +46,7 @@ pub struct NoReplacement {
     leaving: i32,
 }
 
-/// The size of each partition in bytes. One that is missing counts as empty.
+/// The size of each partition in bytes. A partition that is not in the map counts as empty.
 pub type Sizes = BTreeMap<PartitionName, u64>;
 
 impl Placement {

@@ -71,13 +71,15 @@ impl<'a> Load<'a> {
         self.topics.get(&(self.topic(index), broker)).copied().unwrap_or_default()
     }
 
-    /// Whether `broker` is in the rack of a replica other than the one on `source`.
+    /// Whether `broker` is in the same rack as any replica of partition `index`, ignoring the
+    /// replica on broker `source`.
     pub(super) fn shares_rack(&self, index: usize, source: i32, broker: i32) -> bool {
         let mut others = self.replicas(index).iter().filter(|id| **id != source);
         others.any(|id| self.brokers.in_same_rack(*id, broker))
     }
 
-    /// Whether the partition is certain to span as many racks with `target` in place of `source`.
+    /// Whether moving a replica of partition `index` from broker `source` to broker `target` is
+    /// guaranteed not to reduce the number of racks that the partition spans.
     fn keeps_racks(&self, index: usize, source: i32, target: i32) -> bool {
         let is_known = |id: &i32| *id == source || self.brokers.contains(*id);
         self.brokers.in_same_rack(source, target)

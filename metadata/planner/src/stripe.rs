@@ -22,7 +22,8 @@ pub enum Shortage {
     AllFenced,
 }
 
-/// Places the replicas of new partitions. The same seed continues the pattern of earlier ones.
+/// Returns the replicas for each partition index in `partitions`. With the same brokers and `seed`,
+/// partitions that are added later continue the placement pattern of the earlier ones.
 pub fn stripe(
     brokers: &Brokers,
     seed: u64,
@@ -44,7 +45,7 @@ struct Racks {
     racks: Vec<Rack>,
     total: usize,
     unfenced: usize,
-    /// The rack with which the next partition begins.
+    /// The index of the first rack to try for the next partition's replicas.
     offset: usize,
     /// How many partitions have been placed since the last shuffle.
     round: usize,

@@ -47,7 +47,7 @@ fn a_topic_is_placed_on_the_brokers_that_are_named() {
     let before = partitions(&[&[1, 2], &[2, 3], &[4, 1]]);
     let plan = place(&before, &[1, 2]);
     let replicas: Vec<&[i32]> = plan.iter().map(|it| &it.replicas[..]).collect();
-    // The first partition already has its target assignment.
+    // The plan omits the first partition, which is already on brokers 1 and 2.
     assert_eq!(replicas, [[2, 1], [1, 2]]);
 }
 

@@ -24,7 +24,7 @@ struct Timeouts {
     open_for: Duration,
 }
 
-/// The timeouts of a probe that an election is waiting for.
+/// The short timeouts, for a probe that delays a raft election while it runs.
 const SHORT: Timeouts =
     Timeouts { deadline: Duration::from_millis(100), open_for: Duration::from_millis(10) };
 const LONG: Timeouts =
@@ -64,8 +64,8 @@ pub async fn until_refused(address: &str, on_alive: impl FnOnce()) {
 
 /// Holds a connection to `address`, and returns when no process listens there any more.
 ///
-/// It never returns for a process that has not accepted a connection: the address may be wrong, and
-/// controllers would then depose each other endlessly.
+/// Never returns unless a connection has succeeded at least once. The address may simply be wrong,
+/// and controllers would then keep deposing each other.
 pub async fn until_ended(address: &str) {
     let mut has_connected = false;
     let mut backoff = BACKOFF_MIN;
@@ -96,19 +96,21 @@ async fn refused(address: &str, open_for: Duration) -> bool {
     loop {
         match connect(address).await {
             Err(error) => return is_refusal(&error),
-            // While the listener of an exiting process is still open, the kernel accepts
-            // connections for it, and resets them a moment later.
+            // A successful connect does not prove that the process is alive, so wait to see whether
+            // the connection stays open. The kernel still accepts connections for an exiting
+            // process, and resets them a moment later.
             Ok(mut stream) => match timeout(open_for, stream.read(&mut [0])).await {
                 Err(_) | Ok(Ok(1..)) => return false,
-                // A proxy may accept and close indefinitely, so back off.
+                // The connection was accepted and then closed, so try again. Back off, because a
+                // proxy may behave this way indefinitely.
                 Ok(Ok(0) | Err(_)) => sleep(BACKOFF_MIN.max(started.elapsed() / 2)).await,
             },
         }
     }
 }
 
-/// Resolves the name again: a refused connection to a cached address proves nothing, because the
-/// peer may have moved.
+/// Connects after a fresh DNS lookup. A refused connection to a cached address would prove nothing,
+/// because the peer may have moved.
 async fn connect(address: &str) -> std::io::Result<TcpStream> {
     TcpStream::connect(&*resolver::resolve_fresh(address).await?).await
 }

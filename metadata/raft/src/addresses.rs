@@ -1,14 +1,16 @@
-//! Follows voters to new addresses.
+//! Tracks the addresses of raft voters that have moved.
 //!
-//! The membership stores an address for each voter, but changing it needs a quorum, which needs
-//! working addresses. So each controller uses the first of these at which the voter responds:
+//! The raft membership stores an address for each voter, but updating it needs a quorum, which
+//! needs working addresses. So each controller uses the first of these addresses at which the voter
+//! responds:
 //!
 //! 1. the voter's entry in this controller's `controller.quorum.voters`,
-//! 2. the stored address,
+//! 2. the address stored in the membership,
 //! 3. the address that the voter announced in a Hello request.
 //!
-//! The leader then stores that address. A wrong address is harmless, because every frame names the
-//! cluster, node and directory of its receiver. While all addresses agree, nothing is sent.
+//! The leader then stores that address. A wrong address is harmless, because every raft message
+//! names the cluster, node and directory of its receiver. No requests are sent while all addresses
+//! agree.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +50,8 @@ impl AddressTracker {
         }
     }
 
-    /// Updates the route to a member. Returns the member if it has moved.
+    /// Finds an address at which a quorum member responds, and routes its traffic there. Returns
+    /// the member with that address if it differs from the one in the raft membership (`stored`).
     async fn locate(
         &self,
         members: &Membership,
@@ -63,8 +66,9 @@ impl AddressTracker {
             return None;
         }
         let Some(first) = self.first_responding(key, &candidates).await else {
-            // Announce this controller's address through the bootstrap servers. Do not use them as
-            // a route, because each may lead to any controller.
+            // The member did not respond, so announce this controller's address through the
+            // bootstrap servers instead. Do not keep a bootstrap server as the member's address,
+            // because it may lead to any controller.
             self.first_responding(key, &self.configured.bootstrap_servers).await;
             return None;
         };
@@ -100,7 +104,8 @@ impl AddressTracker {
         responses.await.into_iter().position(|responded| responded)
     }
 
-    /// On the leader, writes new addresses to the membership, unless that is being changed.
+    /// Writes the new addresses in `moved` to the raft membership. Does nothing if this controller
+    /// is not the leader, or if another membership change has begun.
     async fn store(&self, members: &Membership, moved: BTreeMap<NodeKey, Member>) {
         let now = self.raft.metrics().borrow_watched().clone();
         if moved.is_empty()

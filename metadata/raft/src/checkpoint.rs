@@ -30,16 +30,17 @@ const CHECKSUM_BYTES: usize = 4;
 /// to detect lost writes at the next start.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct SyncPoint {
-    /// RocksDB's count of writes.
+    /// RocksDB's sequence number, which increases with every write.
     pub sequence: u64,
-    /// A checksum of the last raft log index and the named values, such as the vote. `None` if a
-    /// concurrent write interfered with reading them.
+    /// A checksum of the last raft log index and of the other stored raft state, such as the vote.
+    /// `None` if a concurrent write prevented a consistent read.
     pub digest: Option<u64>,
 }
 
 impl SyncPoint {
-    /// Whether the database still has every write up to `synced`: its sequence number is higher, or
-    /// it is equal and the digest matches (if `synced` has one).
+    /// Whether a database at this position still has every write up to `synced`. That is the case
+    /// if its sequence number is higher. If the numbers are equal, the digests must also match,
+    /// unless `synced` has none.
     pub(crate) fn covers(self, synced: Self) -> bool {
         let same_contents = synced.digest.is_none() || self.digest == synced.digest;
         self.sequence > synced.sequence || (self.sequence == synced.sequence && same_contents)

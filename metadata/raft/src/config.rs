@@ -23,7 +23,8 @@ pub struct Voter {
     pub directory_id: Option<Uuid>,
 }
 
-/// Where the configuration says that the controllers are, which may differ from the membership.
+/// The controller addresses from the local configuration. They may differ from the addresses stored
+/// in the raft membership.
 #[derive(Clone, Debug, Default)]
 pub struct Addresses {
     /// The address that this controller advertises.
@@ -42,8 +43,8 @@ pub struct RaftConfig {
     /// The id of the raft group: nil for the quorum that the cluster was bootstrapped with, and
     /// random for each quorum that a mode switch created.
     pub group: Uuid,
-    /// Holds the log, the vote and the snapshots of this store and nothing else. The file
-    /// `<directory>.checkpoint` next to it records how far the log was synced.
+    /// The directory for this store's raft log, vote and snapshots, which must hold nothing else.
+    /// The file `<directory>.checkpoint` next to it records how far the log was synced.
     pub directory: PathBuf,
     /// This controller's directory id, from `meta.properties`.
     pub directory_id: Uuid,
@@ -55,10 +56,10 @@ pub struct RaftConfig {
     pub election_timeout_ms: u64,
     /// The interval of the leader's heartbeats. At most a third of the election timeout.
     pub heartbeat_interval_ms: u64,
-    /// A snapshot is taken, and the log before it dropped, after this many entries.
+    /// The number of log entries between snapshots. The log before a snapshot is then purged.
     pub snapshot_after_entries: u64,
-    /// The first part of a controller epoch, which is (generation, term). It increases with every
-    /// mode switch or recovery.
+    /// The sequence number of this metadata store, which increases with every mode switch or
+    /// recovery. A controller epoch is the pair (generation, raft term).
     pub generation: u32,
     pub addresses: Addresses,
     /// Overrides the endpoints of peers, for example to put a proxy between two controllers.
@@ -175,12 +176,14 @@ impl RaftConfig {
             max_in_snapshot_log_to_keep: self.snapshot_after_entries.min(1000),
             purge_batch_size: (self.snapshot_after_entries / 4).clamp(1, 1024),
             api_channel_size: Some(4096),
-            // A follower that reconnects waits at most one heartbeat interval for the next attempt.
+            // Cap the retry backoff at the heartbeat interval, so that the leader promptly reaches
+            // a follower that comes back.
             backoff: format!("10ms 20ms ...{}ms", self.heartbeat_interval_ms.max(40)),
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
-            // A restarted leader must be elected again: its state machine starts from a snapshot,
-            // and two runs of a process must never lead in the same controller epoch.
+            // Require a restarted leader to win a new election. Its state machine restarts from a
+            // snapshot, and a controller must never lead in the same epoch before and after a
+            // restart.
             enable_leader_restore: Some(false),
             ..Config::default()
         };
@@ -195,7 +198,8 @@ pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Timing {
     /// How long voters wait without a message from the leader before they may elect another.
     pub election_timeout: Duration,
-    /// How long a leader may serve after a majority has acknowledged it.
+    /// How long a leader may keep serving after the last acknowledgement from a majority of the
+    /// voters.
     pub lease: Duration,
     pub heartbeat: Duration,
 }

@@ -42,8 +42,8 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// Opens the database and verifies that `storage` belongs to `key`. `directory` is used in
-    /// error messages.
+    /// Opens the database, and verifies that it belongs to this cluster and to the controller
+    /// identified by `key`. `directory` is used in error messages.
     pub(crate) async fn open(
         storage: Arc<dyn Storage>,
         directory: &Path,

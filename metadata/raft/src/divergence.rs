@@ -23,7 +23,8 @@ impl DivergenceCheck {
         Self { raft, rejected: Mutex::default() }
     }
 
-    /// Checks the term and index of each entry in an append or snapshot request from `leader`.
+    /// Rejects an append or snapshot request from `leader` if the term and index of any of its
+    /// entries contradict this voter's committed log.
     pub(crate) fn check(
         &self,
         leader: Vote,
@@ -67,8 +68,8 @@ impl DivergenceCheck {
     }
 }
 
-/// Whether `id` is after `committed` by its term but not by its index, or the reverse. In one log,
-/// terms never decrease.
+/// Whether the log ids `id` and `committed` are ordered differently by term than by index. That
+/// cannot happen within one raft log, where terms never decrease.
 fn is_out_of_order(id: LogId, committed: LogId) -> bool {
     (id.index > committed.index) != (id > committed)
 }

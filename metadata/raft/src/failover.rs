@@ -48,9 +48,9 @@ impl Failover {
         });
     }
 
-    /// Ends the lease of a leader whose process has exited, and returns whether it did. `candidate`
-    /// is the sender of a vote request, if any. A request from the leader itself shows that it has
-    /// restarted.
+    /// Ends the raft leader's lease if its process has exited, so that this voter can vote at once.
+    /// Returns whether it ended the lease. `candidate` is the sender of a vote request, if any. If
+    /// that is the leader itself, the leader must have restarted.
     pub(crate) async fn release_dead_leader(&self, candidate: Option<NodeKey>) -> bool {
         let Some((leader, vote)) = self.leader().filter(|_| self.enabled) else { return false };
         if leader == self.links.identity.key {
@@ -87,8 +87,8 @@ impl Failover {
         self.elect_staggered(Some(leader), replaced).await;
     }
 
-    /// Runs pre-vote rounds until `done`, at most [`ROUNDS`] times. Voters with higher ids start
-    /// later, so that one candidate finishes before the next starts.
+    /// Tries to get elected, with up to [`ROUNDS`] pre-vote rounds, until `done` returns true.
+    /// Voters with higher ids start later, so that candidates do not compete.
     async fn elect_staggered(&self, dead: Option<NodeKey>, done: impl Fn(&Metrics) -> bool) {
         let step = (self.links.timing.election_timeout / 20)
             .clamp(Duration::from_millis(20), Duration::from_millis(60));

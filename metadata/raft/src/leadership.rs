@@ -1,8 +1,8 @@
-//! Derives the leadership that the controller may act on from openraft's metrics.
+//! Determines from openraft's metrics which controller may act as the leader.
 //!
-//! openraft considers a node the leader from its election until it sees a higher term. Here a
-//! leader counts only after it has applied an entry of its own term (so it has every committed
-//! entry), and only while a majority has acknowledged it within the lease.
+//! openraft considers a node the leader from its election until it sees a higher term. This module
+//! is stricter in two ways. The leader must have applied an entry of its own term, so that it has
+//! every committed entry. A majority must also have acknowledged it within the lease duration.
 
 use std::time::Duration;
 
@@ -75,7 +75,8 @@ pub(crate) async fn publish(
             tracing::error!("raft stopped: {error}");
             break;
         }
-        // A leader also polls, because its lease can expire without a change in the metrics.
+        // On the leader, also wake up periodically, because its lease can expire without any change
+        // in openraft's metrics.
         let changed = if status.leads {
             tokio::select! {
                 changed = metrics.changed() => changed.is_ok(),

@@ -59,9 +59,9 @@ impl LogStore {
         log.get_log_state().await.map(drop)
     }
 
-    /// Reads the whole log, which verifies its checksums, and returns the first missing index.
-    /// `covered` is the last entry in the newest valid snapshot, and `snapshot_index` is the index
-    /// of the newest snapshot file.
+    /// Scans the whole raft log, which verifies its checksums, and returns the index of the first
+    /// lost entry, if any. `covered` is the last entry in the newest valid snapshot.
+    /// `snapshot_index` is the index of the newest snapshot file, valid or not.
     pub(crate) fn find_loss(
         &self,
         covered: Option<LogId>,

@@ -22,8 +22,8 @@ use crate::types::{
 
 type MachineSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// Larger batches are applied on a blocking thread: they take milliseconds, and must not delay
-/// heartbeats.
+/// The largest batch of metadata records that is applied directly on the raft thread. Larger ones
+/// take milliseconds, so they run on a blocking thread to avoid delaying raft heartbeats.
 const INLINE_BYTES_MAX: usize = 32 << 10;
 /// How many recent metadata images are kept, so that a new active controller can send brokers only
 /// the changes that they missed. The images share all unchanged data.
@@ -55,10 +55,11 @@ impl State {
         Ok(())
     }
 
-    /// Applies one committed batch, or rejects it as fenced.
+    /// Applies one committed batch of metadata records, or rejects it if its controller epoch is
+    /// stale.
     ///
-    /// An entry has the term of the leader that appended it. A batch that was computed in an
-    /// earlier term is rejected, because the image it was based on may have changed since.
+    /// A log entry has the term of the leader that appended it. A batch that was computed in an
+    /// earlier term is rejected, because the metadata it was based on may have changed since.
     fn apply(&mut self, log_id: LogId, epoch: ControllerEpoch, records: &[Record]) -> Applied {
         let newest = self.epoch.max(ControllerEpoch {
             generation: self.epoch.generation,
@@ -165,7 +166,8 @@ impl Latest {
 }
 
 impl StateMachine {
-    /// Starts from the newest snapshot of `directory`.
+    /// Creates the state machine from `newest`, the newest snapshot in `directory`, if there is
+    /// one.
     pub(crate) fn new(
         directory: PathBuf,
         newest: Option<(SnapshotFile, State)>,

@@ -27,13 +27,14 @@ pub struct MemoryDisk {
 struct Contents {
     /// The contents that reads see, including unsynced writes.
     written: Tables,
-    /// The contents that survive a crash. `unsynced` has the later changes, oldest first.
+    /// The synced contents of the disk, which survive a crash. The field `unsynced` holds the later
+    /// changes, oldest first.
     synced: Tables,
     unsynced: VecDeque<Change>,
     /// The total number of changes that have been synced.
     syncs: u64,
-    /// The id of the simulated process that opened the disk last. Earlier processes have closed the
-    /// disk or crashed.
+    /// The id of the simulated process that opened the disk last. Only that process may access the
+    /// disk.
     owner: u64,
 }
 
@@ -179,7 +180,7 @@ impl Storage for Opened {
             tokio::time::sleep(time).await;
         }
         let mut contents = self.contents()?;
-        // A concurrent sync may already have covered some of these changes.
+        // Persist only the changes that a concurrent sync has not already made durable.
         let changes = end.saturating_sub(contents.syncs) as usize;
         contents.persist(changes);
         Ok(())

@@ -1,6 +1,8 @@
-//! The layout of raft's requests and responses, and their conversion to and from openraft's types.
+//! The wire format of raft's requests and responses, and their conversion to and from openraft's
+//! types.
 //!
-//! As in `format`, the order of fields and variants determines the encoding, and must not change.
+//! As in the `format` module, the order of fields and variants determines the encoding, and must
+//! not change.
 
 use openraft::raft::{self, StreamAppendError, StreamAppendResult, TransferLeaderError};
 use serde::{Deserialize, Serialize};
@@ -8,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::format::{Entry, LogId, SnapshotMeta, Vote};
 use crate::types::{NodeKey, TypeConfig};
 
-/// The response to Hello, which reports whether the controller already belongs to a quorum.
+/// The response to a Hello request, with which one controller asks another whether it already
+/// belongs to a quorum.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HelloReply {
     /// Whether the controller has neither a log nor a vote, and so may take part in a bootstrap.

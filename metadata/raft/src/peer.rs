@@ -48,7 +48,8 @@ use crate::wire::{CHUNK_BYTES_MAX, Identity, Receiver, message};
 type Client = RaftClient<InterceptedService<Channel, Sender>>;
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-/// A member that is unreachable for this long is reported. A restart takes less.
+/// How long a quorum member must be unreachable before a warning is logged. It is longer than a
+/// normal restart takes.
 const UNREACHABLE_WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// The connections to the other controllers.
@@ -136,7 +137,9 @@ impl Links {
         checked.inspect_err(|status| self.call_failed(id, address, status))
     }
 
-    /// Drops the channel to `address`, unless the peer was merely slow.
+    /// Handles a failed call by dropping the gRPC channel to `address`, so that the next call
+    /// reconnects. The channel is kept if the call only timed out, was cancelled or hit a resource
+    /// limit.
     fn call_failed(&self, id: ControllerId, address: &str, status: &Status) {
         match status.code() {
             Code::DeadlineExceeded | Code::Cancelled | Code::ResourceExhausted => return,
@@ -153,8 +156,8 @@ impl Links {
                     status.message()
                 ));
             }
-            // Drop the channel on other errors too: a server that does not have the raft group open
-            // may be the wrong server.
+            // Other errors also drop the channel below. For example, a server that does not have
+            // this raft group open may be the wrong server.
             _ => {}
         }
         self.channels.lock().expect("nothing panics while holding it").remove(address);
@@ -184,8 +187,8 @@ impl Links {
             Status::invalid_argument(format!("'{address}' is not HOST:PORT: {error}"))
         })?;
         let _here = self.runtime.enter();
-        // Keep-alives close a connection across a network partition, which would otherwise linger
-        // in TCP's retransmission backoff.
+        // Enable HTTP/2 keep-alives to close the connection during a network partition. It would
+        // otherwise stay stuck in TCP's retransmission backoff.
         Ok(endpoint
             .connect_timeout(timeout / 2)
             .tcp_nodelay(true)
@@ -248,8 +251,8 @@ impl Peer {
         T: DeserializeOwned,
         F: Future<Output = Result<Response<RaftFrame>, Status>>,
     {
-        // Use the full timeout: a voter syncs its vote before it responds, and a response after the
-        // timeout is useless.
+        // Use openraft's hard timeout rather than a shorter one, because a voter must sync its vote
+        // to disk before it responds. A response after the hard timeout is useless.
         let reply = within(option.hard_ttl(), call).await;
         reply
             .and_then(|reply| self.decode_reply(&reply.into_inner()))
@@ -372,18 +375,19 @@ impl NetStreamAppend<TypeConfig> for Peer {
             counter.fetch_add(1, Relaxed);
             identity.frame(to, &AppendRequest::from(request))
         });
-        // openraft's stream must not be polled after it has ended, which may happen immediately.
+        // Fuse openraft's request stream, because it must not be polled after it has ended, and it
+        // may end on the first poll.
         let mut frames = frames.fuse();
         Box::pin(async move {
-            // openraft backs off after an error only when its stream is polled for the next
-            // request. A call that fails to connect never polls it, so poll first. Otherwise a
-            // leader would retry a dead peer two thousand times a second.
+            // Poll for the first request before connecting, because openraft applies its retry
+            // backoff only when this stream is polled. A failed connect never polls it, so the
+            // leader would otherwise retry a dead peer about 2,000 times a second.
             let first = frames.next().await;
             let frames = stream::iter(first).chain(frames);
             let mut client = self.client()?;
-            // Do not use openraft's timeout of one heartbeat interval: a follower with a longer
-            // round trip could never be reconnected, and a leader that needs such followers could
-            // never commit.
+            // Open the stream within the election timeout, not within openraft's default of one
+            // heartbeat interval. Otherwise the leader could never reconnect to a follower with a
+            // longer round trip, and might never commit.
             let timeout = self.links.timing.election_timeout;
             let opened = within(timeout, client.append(Request::new(frames))).await;
             let peer: &'s Self = self;

@@ -1,7 +1,8 @@
-//! The check that precedes every change of the voters.
+//! Checks, before every change of the raft voters, that enough voters are running to commit the
+//! change.
 //!
-//! A membership takes effect when it is appended, and cannot be withdrawn. If the old or the new
-//! voters have no running majority, nothing is committed from then on.
+//! A new membership takes effect as soon as it is appended to the log, and cannot be withdrawn. If
+//! either the old or the new voters lack a running majority, nothing can be committed from then on.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,7 +16,8 @@ use openraft::type_config::TypeConfigExt;
 
 use crate::types::{Member, Metrics, NodeKey, Raft, TypeConfig};
 
-/// The minimum time that voters get to respond. The leader's lease applies if it is longer.
+/// The minimum time that voters get to respond before a voter change. The leader's lease duration
+/// is used instead if it is longer.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -26,9 +28,9 @@ pub(crate) struct NoMajority {
     unavailable: Vec<ControllerId>,
 }
 
-/// Waits until a majority of the old voters and of the new ones has the committed log, and has
-/// acknowledged a message that was sent after this call. An earlier acknowledgement may come from
-/// a controller that has just died.
+/// Waits until a majority of both the old and the new voters is in sync. A voter counts if it has
+/// the committed log and has acknowledged a message sent after this call. Earlier acknowledgements
+/// are ignored, because the voter may have died since.
 pub(crate) async fn check(
     raft: &Raft,
     change: &ChangeMembers<NodeKey, Member>,

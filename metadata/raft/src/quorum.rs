@@ -19,8 +19,8 @@ use crate::types::{Member as Node, Metrics, NodeKey, TypeConfig};
 
 /// A new voter must catch up within this time.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for a new controller to open this quorum's raft group. It already accepts
-/// connections before that.
+/// How long to wait for a controller that is being added to open this quorum's raft group. A
+/// starting controller accepts connections before it has opened the group.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -191,7 +191,8 @@ impl RaftStore {
         });
         let outcome = checked.await.map_err(|error| QuorumError::Unavailable(error.to_string()))?;
         if matches!(outcome, Err(QuorumError::Invalid(_))) {
-            // Report lost leadership instead, if that is why the voters did not respond.
+            // If this controller has lost the leadership, return that error instead, because it
+            // explains why the voters did not respond.
             self.check_leader()?;
         }
         outcome

@@ -32,12 +32,14 @@ const LOG: &str = "log";
 /// RocksDB's default family, because every additional one costs syncs at the first start.
 const META: &str = rocksdb::DEFAULT_COLUMN_FAMILY_NAME;
 
-/// The lock file that is held while the database is open. RocksDB has its own lock, but a second
-/// process would rotate and delete the first one's info logs before it failed on that lock.
+/// The lock file that is held while the database is open. RocksDB's own lock is not enough: a
+/// second process would rotate and delete the running process's info logs before failing on that
+/// lock.
 const LOCK: &str = "log.lock";
 
-/// The database, or `None` once it is closed. It is closed explicitly because openraft's tasks may
-/// briefly outlive it, and a mode switch reopens the directory in the same process.
+/// A shared handle to the RocksDB database, which holds `None` once the database is closed. It is
+/// closed explicitly instead of on drop, because openraft's tasks may briefly keep handles while a
+/// mode switch reopens the directory.
 #[derive(Clone)]
 pub(crate) struct Rocks(Arc<RwLock<Option<Locked>>>);
 
@@ -195,7 +197,8 @@ fn check_complete(path: &Path, synced: SyncPoint, checkpoint: &Path) -> Result<(
     }
     let db = DB::open_cf_with_opts_for_read_only(&options(), path, families(), false);
     let found = db.and_then(|db| sync_point(&db)).map_err(|error| match error.kind() {
-        // A column family is missing from the manifest.
+        // Treat `InvalidArgument` as corruption: here it means that a column family is missing from
+        // RocksDB's manifest.
         rocksdb::ErrorKind::InvalidArgument => corrupt(path.display(), error),
         _ => open_error(path, error),
     })?;
@@ -282,8 +285,8 @@ fn pin_file_formats(options: &mut Options, table: &mut BlockBasedOptions) {
 fn open_error(path: &Path, error: rocksdb::Error) -> OpenError {
     let message = error.to_string();
     match error.kind() {
-        // These messages mean that RocksDB's own lock is held, in this process or another: by an
-        // older version, or by a database whose directory was removed and recreated.
+        // These messages mean that RocksDB's own lock file is held. The holder is an older Janus
+        // release, or an open database whose directory was removed and recreated.
         rocksdb::ErrorKind::IOError
             if message.contains("lock hold by current process")
                 || message.contains("While lock file") =>
@@ -315,7 +318,8 @@ mod tests {
         storage.put("vote", vec![2]).unwrap();
         storage.sync_blocking().unwrap();
         storage.close_blocking();
-        // Recovery writes a table file for each column family.
+        // Reopen the database, because RocksDB's recovery writes the table files whose format this
+        // test checks.
         Rocks::open(&path, Uuid::nil()).unwrap().close_blocking();
 
         let files = fs::read_dir(path.join("log")).unwrap().map(|entry| entry.unwrap().path());

@@ -143,8 +143,7 @@ impl Service for RaftService {
             self.links.identity.check_ignoring_directory(&frame)?,
             authenticated.as_ref(),
         )?;
-        // If the Hello request contains the sender's address, remember it. Other Hello requests are
-        // empty.
+        // Record the sender's address, if this Hello request announces one.
         if let Ok(Some(endpoint)) = message(&frame) {
             self.links.routes.record_announcement(from, endpoint);
         }
@@ -169,8 +168,8 @@ impl Service for RaftService {
         let (identity, failover) = (self.links.identity.clone(), self.failover.clone());
         let (leader_contact, divergence) = (self.leader_contact.clone(), self.divergence.clone());
 
-        // openraft consumes the request stream, so an error that ends it early is stored here and
-        // sent after the last response.
+        // Holds any error that ends the request stream early, so that it can be sent after the last
+        // response. openraft consumes the stream, and would not pass the error on.
         let ended: Arc<Mutex<Option<Status>>> = Arc::default();
         let end_status = ended.clone();
         let frames = stream::iter([Ok(first)]).chain(frames);
@@ -246,7 +245,8 @@ impl Service for RaftService {
         let from = self.check(&frame, authenticated.as_ref())?;
         self.check_candidate(from)?;
         let request: VoteRequest = message(&frame)?;
-        // Check whether the leader has exited before voting: the candidate may have noticed first.
+        // Before voting, check whether the current leader's process has exited, and if so end its
+        // lease. The candidate may have detected the exit before this voter did.
         self.failover.release_dead_leader(Some(from)).await;
         let request = openraft::raft::VoteRequest::from(request);
         let (candidate, term) = (from.id, request.vote.leader_id.term);
@@ -307,7 +307,8 @@ async fn handle_heartbeat(
 ) -> Result<AppendReply, Status> {
     let (vote, prev_log_id) = (request.vote, request.prev_log_id);
     let acknowledged = async {
-        // openraft handles messages in order, so this query runs after it has seen the heartbeat.
+        // Check that openraft accepted the leader's vote. It handles messages in order, so this
+        // query runs after it has processed the heartbeat.
         let accepted = raft.with_raft_state(move |state| *state.vote_ref() == vote).await;
         let synced = raft.watch_log_progress().get();
         let synced = synced.is_some_and(|it| it.vote == vote && it.last_log_id >= prev_log_id);
@@ -334,10 +335,10 @@ async fn handle_heartbeat(
 
 /// Starts an election if a heartbeat reveals that two leaders were elected in the same term.
 ///
-/// That happens only if voters forgot their votes, as when they are restored from backups. Neither
-/// leader outranks the other, so openraft would ignore the heartbeats until the term ends. In a new
-/// term this controller follows again, and `metadata::identity` detects whether the logs have
-/// diverged.
+/// That happens only if voters lost their stored votes, for example by a restore from backup.
+/// Neither leader has the higher term, so openraft would ignore the heartbeats until the term ends.
+/// The election gives both sides the same leader again, and `metadata::identity` then detects
+/// whether their logs have diverged.
 async fn end_term_with_two_leaders(raft: &Raft, own: Vote, received: Vote) -> Result<(), Status> {
     let (known, sender) = (own.leader_id, received.leader_id);
     if !own.committed || known.term != sender.term || known.voted_for == sender.voted_for {

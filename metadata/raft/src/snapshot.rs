@@ -31,7 +31,8 @@ const MAGIC: &[u8; 8] = b"JANUSIMG";
 const PREFIX: &str = "snapshot-";
 const TEMPORARY: &str = ".tmp";
 
-/// The maximum record count and size of one block. A single record may exceed the size.
+/// The maximum number of records in one snapshot block. `BLOCK_BYTES_MAX` below limits the block's
+/// size, unless a single record is larger.
 const BLOCK_RECORDS_MAX: usize = 512;
 const BLOCK_BYTES_MAX: usize = 1 << 20;
 /// No valid block comes close to this size, so a larger length indicates corruption.
@@ -62,7 +63,7 @@ struct Temporary(PathBuf);
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        // If this fails, the file is removed at the next start.
+        // Ignore a failure, because leftover temporary files are removed at the next start.
         drop(fs::remove_file(&self.0));
     }
 }
@@ -122,7 +123,8 @@ impl SnapshotFile {
         atomic_file::commit(&self.path, &path)?;
         for (other, temporary) in list(directory)? {
             if !temporary && other < path {
-                // Another snapshot may be finalized concurrently, and remove the same file.
+                // Tolerate a missing file, because a concurrent `finalize` of another snapshot may
+                // have removed it.
                 match fs::remove_file(other) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                     _ => {}
@@ -351,7 +353,8 @@ mod tests {
             assert_eq!(after.image, before.image);
             assert_eq!(list(directory.path()).unwrap().len(), 1);
         }
-        // Simulate a snapshot that was built while a newer one was installed.
+        // Write an older snapshot last, as happens if it was being built while a newer one was
+        // installed. The newer one must still be chosen.
         write(directory.path(), &state(5)).unwrap();
         let (_, after) = newest(directory.path()).unwrap().unwrap();
         assert_eq!(after.image.topics.len(), 2000);

@@ -1,4 +1,4 @@
-//! The store that the controller sees: [`MetadataStore`] on a raft quorum.
+//! The implementation of [`MetadataStore`] on a raft quorum.
 
 use std::fmt::Display;
 use std::os::unix::fs::PermissionsExt;
@@ -58,8 +58,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct RaftStore {
     pub(crate) raft: Raft,
     pub(crate) links: Arc<Links>,
-    /// Serializes voter changes, so that the voters stay the same between the check of a change and
-    /// its proposal.
+    /// Serializes voter changes, so that the voter set cannot change between validating a change
+    /// and proposing it to raft.
     pub(crate) changing: Arc<Semaphore>,
     config: RaftConfig,
     database: Database,
@@ -213,10 +213,10 @@ impl RaftStore {
         self.state.mode()
     }
 
-    /// The image that this controller has applied so far. A standby lags behind the leader by a
-    /// heartbeat.
+    /// Returns the metadata image that this controller has applied so far, and its offset. A
+    /// standby lags behind the leader by one heartbeat.
     ///
-    /// The offset is that of the batch that produced this image, and ignores later blank entries.
+    /// The offset is that of the last entry with metadata records, and ignores later no-op entries.
     /// An election therefore does not change it, and brokers that have the image need no update.
     pub fn image(&self) -> (Offset, ClusterImage) {
         let state = self.state.lock();
@@ -280,9 +280,9 @@ impl RaftStore {
         }
     }
 
-    /// The error for a commit that was rejected before it was written. A controller that is not the
-    /// leader may learn of a newer epoch late, so this waits up to two heartbeat intervals for one,
-    /// in order to return `Fenced`.
+    /// Returns the error for a commit that was rejected before it was written: `Fenced` if a newer
+    /// epoch has begun, otherwise `Unavailable`. Waits up to two heartbeat intervals, because a
+    /// deposed leader may learn of the newer epoch late.
     async fn rejection_error(&self, ours: ControllerEpoch, reason: impl Display) -> CommitError {
         let mut leadership = self.leadership.clone();
         let newer = leadership.wait_for(|now| now.epoch > ours);
@@ -337,8 +337,9 @@ impl MetadataStore for RaftStore {
         self.leadership.clone()
     }
 
-    /// Commits a blank entry first, which resolves all earlier proposals of this leader. A commit
-    /// whose outcome was unknown is then either in the image or never will be.
+    /// Loads the metadata after committing a no-op entry, which resolves all earlier proposals of
+    /// this leader. An earlier commit whose outcome was unknown is then either in the returned
+    /// image or lost for good.
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         match tokio::time::timeout(COMMIT_TIMEOUT, self.raft.write_blank()).await {
             Ok(Ok(_)) => Ok(self.image()),
@@ -371,7 +372,8 @@ impl MetadataStore for RaftStore {
         }
         let batch = Batch { epoch, records: records.into() };
         let (responder, outcome) = ProgressResponder::complete_only();
-        // openraft appends the batch only while this controller leads in exactly this term.
+        // Make the write conditional on the term, so that openraft appends the batch only if this
+        // controller still leads in that term.
         let term = LeaderId::<u64, _>::new(epoch.term, self.config.key()).to_committed();
         let write = self.raft.write(batch).with_leader(term).responder(responder);
         write.await.map_err(|error| unknown(&error))?;

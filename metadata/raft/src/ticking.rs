@@ -1,10 +1,10 @@
-//! Suspends openraft's timer ticks while no timer can expire.
+//! Suspends openraft's timer ticks while no timer can expire, to save CPU.
 //!
 //! openraft wakes twenty times a second to check its timers, which is most of the work of a
-//! controller in an idle cluster. A follower's only timer is the lease that it grants to its
-//! leader, and every message from the leader resets it, so ticks resume only after half a lease
-//! without a message. A leader only needs to send heartbeats, which this module triggers. A
-//! candidate, and a follower without a leader, always tick.
+//! controller in an idle cluster. A follower's only timer is the leader lease, which every message
+//! from the leader resets. Its ticks therefore resume only after half a lease without a message. A
+//! leader needs no ticks, because this module triggers its heartbeats. Candidates, and followers
+//! without a leader, always tick.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

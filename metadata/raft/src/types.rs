@@ -21,8 +21,9 @@ use uuid::Uuid;
 pub(crate) const FORMAT: u32 = 1;
 
 openraft::declare_raft_types!(
-    /// One leader per term (`leader_id_std`): required because a controller epoch is (generation,
-    /// term).
+    /// The types that openraft is instantiated with. `leader_id_std` allows only one leader per
+    /// term, which is required because the term identifies the active controller in the controller
+    /// epoch.
     pub(crate) TypeConfig:
         D = Batch,
         R = Applied,

@@ -81,7 +81,8 @@ mod tests {
     fn records_may_end_anywhere_in_a_block() {
         let directory = tempfile::tempdir().unwrap();
         let db = rocksdb::DB::open_default(directory.path()).unwrap();
-        // These writes leave 0 to 8 bytes free in their blocks; the large one spans several blocks.
+        // Choose value sizes that leave 0 to 8 bytes free at the end of a 32 KiB WAL block. The
+        // value of 100,000 bytes spans several blocks.
         for length in (32_735..=32_743).rev().chain([100_000, 1]) {
             db.put(b"k", vec![7; length]).unwrap();
         }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::{ControlError, Outcome};
 use crate::{ClientQuota, ClusterImage, Record, ResourceAcls, UserCredential};
 
-/// The maximum size of the ACLs of one resource pattern, which share a znode. The limit applies in
-/// both modes, so that a mode switch is always possible.
+/// The maximum total size of the ACLs of one resource pattern, which are stored in a single znode.
+/// The limit also applies in raft mode, so that a switch to ZooKeeper is always possible.
 const PATTERN_BYTES_MAX: usize = 900_000;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -45,8 +45,8 @@ pub(super) fn delete_acls(image: &ClusterImage, acls: &[AclBinding]) -> Vec<Reco
     change_acls(image, acls, order, BTreeSet::remove).into_iter().map(Record::Acls).collect()
 }
 
-/// Applies `change` to each ACL, in the given order of permissions. `change` returns whether it
-/// modified the pattern's entries.
+/// Applies `change` to each ACL in `acls`. `order` says whether Allow or Deny entries are processed
+/// first. `change` returns whether it modified the resource pattern's entries.
 fn change_acls(
     image: &ClusterImage,
     acls: &[AclBinding],

@@ -4,9 +4,10 @@ use super::election::{Rules, change};
 use super::state::State;
 use crate::Record;
 
-/// Runs preferred leader elections for each broker whose imbalance is too high: of the partitions
-/// whose preferred leader it is, more than `imbalance_percentage` percent are not led by it. At
-/// most `limit` partitions change their leader.
+/// Runs preferred leader elections for each broker whose leader imbalance exceeds
+/// `imbalance_percentage`. A broker's imbalance is the percentage of partitions that it does not
+/// lead, among those for which it is the preferred leader. At most `limit` partitions change their
+/// leader.
 pub(super) fn balance_leaders(
     state: State<'_>,
     imbalance_percentage: i32,

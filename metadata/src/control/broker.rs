@@ -12,7 +12,8 @@ use crate::{
     Record, codec,
 };
 
-/// The maximum encoded size of a registration. Brokers have few listeners and log directories.
+/// The maximum encoded size of a broker registration. It is generous, because a broker has only a
+/// few listeners and log directories.
 const REGISTRATION_BYTES_MAX: usize = 64 * 1024;
 
 /// The broker epoch that Apache Kafka in ZooKeeper mode writes to its clean shutdown file.
@@ -42,8 +43,8 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
         )));
     }
     match before {
-        // The same incarnation registers again: it missed the response, or its listeners have
-        // changed.
+        // The same broker process is registering again, because it missed the response or its
+        // listeners changed. Update the registration, but keep its epoch and state.
         Some(before) if before.incarnation == request.incarnation => {
             let Broker { epoch, fenced, in_controlled_shutdown, .. } = **before;
             let updated = Broker { epoch, fenced, in_controlled_shutdown, ..registration };
@@ -53,8 +54,8 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
             Err(ControlError::DuplicateBrokerRegistration(request.id))
         }
         _ => {
-            // If a log directory is missing, its replicas are lost, so even a clean shutdown counts
-            // as unclean.
+            // Determine whether the broker shut down cleanly. A missing log directory makes the
+            // shutdown count as unclean, because the replicas in that directory are lost.
             let clean = before.map_or(request.previous_epoch == Some(KAFKA_EPOCH), |it| {
                 request.previous_epoch == Some(it.epoch)
                     && it.log_dirs.iter().all(|directory| request.log_dirs.contains(directory))
@@ -111,7 +112,7 @@ fn check(request: &RegisterBroker) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// Upserts a controller.
+/// Adds or updates a controller's registration.
 pub(super) fn register_controller(state: State<'_>, controller: &Controller) -> Vec<Record> {
     match state.image.controllers.get(&controller.id) {
         Some(before) if **before == *controller => Vec::new(),
@@ -124,8 +125,8 @@ pub(super) fn remove_controller(state: State<'_>, id: ControllerId) -> Vec<Recor
     known.then_some(Record::ControllerRemoved(id)).into_iter().collect()
 }
 
-/// Unregisters a broker. Its replicas stay assigned to it, and a replica that is the last eligible
-/// one of its partition stays eligible, because the broker may return.
+/// Unregisters a broker. Its replicas stay assigned to it, because the broker may return. For the
+/// same reason, a partition's last eligible leader replica stays eligible.
 pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
     if !state.image.brokers.contains_key(&id) {
         return Err(ControlError::BrokerIdNotRegistered(id));
@@ -168,9 +169,9 @@ pub(super) fn unfence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
     Ok(records)
 }
 
-/// Moves leaderships to other ISR members, and removes the broker from every ISR that has another
-/// active member. The broker keeps the partitions that only it can lead. A repeated request moves
-/// those that have become movable since.
+/// Begins a broker's controlled shutdown. Moves its leaderships to other ISR members, and removes
+/// it from every ISR that has another active member. The broker keeps leading partitions that have
+/// no other candidate. A repeated request moves any of those that have gained a candidate.
 pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
     let broker = registered(state, id, epoch)?;
     if broker.fenced {

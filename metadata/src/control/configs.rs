@@ -10,7 +10,7 @@ use super::{AlterConfigs, ConfigOperation, Outcome, topic};
 use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Record};
 
 /// The maximum size of one resource's configuration, which must fit as JSON in a znode of 1 MiB.
-/// The limit applies in both modes, so that a mode switch is always possible.
+/// The limit also applies in raft mode, so that a switch to ZooKeeper is always possible.
 const CONFIG_BYTES_MAX: usize = 1_000_000;
 
 /// Handles AlterConfigs and IncrementalAlterConfigs. Returns no records if nothing changes.
@@ -64,8 +64,9 @@ pub(super) fn check_topic(
     check_size(values)
 }
 
-/// The partitions that a resource's configuration applies to. The cluster-wide broker default needs
-/// a scan of all partitions, which is acceptable because no failover changes it.
+/// Returns the partitions that a resource's configuration applies to. For the cluster-wide broker
+/// default this scans all partitions, which is acceptable because config changes are not on the
+/// failover path.
 fn partitions_of<'a>(
     state: State<'a>,
     resource: &'a ConfigResource,
@@ -191,8 +192,9 @@ fn check_values(
     check_size(after)
 }
 
-/// With eligible leader replicas, the controller and the leaders must agree on when the high
-/// watermark can advance. The rules and error messages are Kafka's.
+/// While ELR is enabled, rejects setting `min.insync.replicas` per broker or removing its
+/// cluster-wide value. The controller and the partition leaders must use the same value. The rules
+/// and error messages are Kafka's.
 fn check_min_insync_replicas(
     state: State<'_>,
     resource: &ConfigResource,

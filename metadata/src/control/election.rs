@@ -27,7 +27,8 @@ use super::replica_states;
 use super::state::State;
 use crate::{BrokerId, BrokerIds, Partition, ReplicaState, unclean_recovery};
 
-/// The inputs of a partition change: overrides of broker states, and the type of election.
+/// The parameters of one partition's leader election and ISR update: the election type, and any
+/// brokers whose state differs from the metadata image.
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     state: State<'a>,
@@ -98,7 +99,8 @@ impl<'a> Rules<'a> {
         self.is_active(id) && partition.replica_state(id) == ReplicaState::Online
     }
 
-    /// Whether the replica can serve reads: it may be read-only, or in controlled shutdown.
+    /// Whether the replica may lead if no better candidate exists. It must be able to serve reads,
+    /// but may be read-only or on a broker in controlled shutdown.
     fn may_lead_as_last_resort(&self, partition: &Partition, id: BrokerId) -> bool {
         (self.is_active(id) || self.is_unfenced(id))
             && partition.replica_state(id) != ReplicaState::Offline
@@ -140,14 +142,15 @@ pub(super) fn change(
         (Some(_), _) => None,
         (None, _) if unverified.is_some() || rules.must_verify_last_replica(&after) => None,
         (None, Some(lost)) => Some(lost),
-        // Kafka's znodes have no last known leader. Set one, because an ELR member without it would
-        // look like a replica that shut down uncleanly and awaits a log comparison.
+        // Metadata imported from Kafka's znodes has no last known leader, so fall back to an ELR
+        // member. An ELR without a last known leader would be mistaken for an unclean shutdown,
+        // which delays the election until the logs are compared.
         (None, None) => before.last_known_leader.or(after.elr.first().copied()),
     };
     let replica_removed = before.replicas.iter().any(|it| !after.replicas.contains(it));
-    // Bump the leader epoch when a replica goes offline, because it may return with another log.
-    // That fences its old fetches, and makes the leader forget its position even if it never sees
-    // the offline state.
+    // Bump the leader epoch when a replica goes offline, because the replica may return with a
+    // different log. The new epoch fences the replica's old fetches. It also makes the leader reset
+    // that follower's tracked offset, even if the leader never sees the offline state.
     let replica_lost = after.leader.is_some()
         && after.states.offline.iter().any(|it| !before.states.offline.contains(it));
     if after.leader != before.leader || replica_removed || replica_lost {

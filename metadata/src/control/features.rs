@@ -36,7 +36,8 @@ impl UpdateFeatures {
         Self { updates, validate_only: false, reports: BTreeMap::new() }
     }
 
-    /// Upgrades every feature as far as `janus_version` allows.
+    /// Builds a request that upgrades every feature to the highest level that `janus_version`
+    /// allows.
     pub fn finalize(janus_version: Level) -> Self {
         Self::upgrade(TABLE.highest(janus_version))
     }
@@ -83,7 +84,7 @@ impl fmt::Display for Server {
     }
 }
 
-/// The highest level that a running server supports.
+/// A running server's report of the highest `janus.version` feature level that it supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
     /// The server's incarnation id when it reported `max_level`. After a restart it may run another
@@ -151,8 +152,9 @@ fn unready_servers(image: &ClusterImage, request: &UpdateFeatures, target: Level
     reports.into_iter().filter_map(obstacle).collect()
 }
 
-/// Describes each topic that has a reserved internal name but was created as an ordinary topic.
-/// Such a topic has no `cleanup.policy`, which a coordinator always sets.
+/// Returns a message for each topic that has a name reserved for an internal topic, but was created
+/// as an ordinary topic. Such a topic is recognized by its missing `cleanup.policy`, which internal
+/// topics always have.
 fn misconfigured_topics(image: &ClusterImage) -> impl Iterator<Item = String> {
     let is_ordinary = |name: &&str| {
         let config = image.configs.get(&ConfigResource::Topic((*name).into()));
@@ -175,8 +177,9 @@ pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(
         )));
     }
     match command {
-        // These commands are allowed at any level: only the active controller has to decode them,
-        // and `confine` checks the records that they produce.
+        // Allow these commands at any feature level, because only the active controller has to
+        // decode them. The function `confine` separately checks the level of the records that they
+        // produce.
         Command::UpdateFeatures(_) | Command::Recover(_) | Command::ElectReplica { .. } => Ok(()),
         _ => require(finalized, command.level()),
     }

@@ -95,7 +95,8 @@ pub enum Command {
         imbalance_percentage: i32,
         limit: usize,
     },
-    /// Allocates one block of producer ids: `[next - 1000, next)` of the resulting record.
+    /// Allocates a block of 1000 producer ids to a broker. The block ends just before `next` in the
+    /// resulting `ProducerIds` record.
     AllocateProducerIds {
         broker: BrokerId,
         broker_epoch: i64,
@@ -105,7 +106,7 @@ pub enum Command {
     /// changes: partitions without a topic are removed, and leaderless partitions get a leader
     /// where possible.
     Reconcile,
-    /// The first command of a new cluster.
+    /// Initializes the metadata of a new cluster with its cluster id.
     FormCluster {
         cluster_id: String,
     },
@@ -127,8 +128,8 @@ pub enum Command {
     /// A step of a metadata recovery. It writes ordinary records, so it works at every feature
     /// level.
     Recover(crate::recovery::Step),
-    /// An unclean election of one broker, whose log ends in the leader epoch `log_epoch`
-    /// (`janus strays restore`).
+    /// Makes `broker` the partition's leader by an unclean election, for `janus strays restore`.
+    /// `log_epoch` is the last leader epoch in the log that the broker will serve.
     ElectReplica {
         topic_id: Uuid,
         partition: i32,
@@ -151,8 +152,9 @@ pub struct RegisterBroker {
     pub listeners: Vec<Listener>,
     pub rack: Option<String>,
     pub log_dirs: Vec<Uuid>,
-    /// The broker epoch in the clean shutdown file; `None` after an unclean shutdown. A broker that
-    /// shut down uncleanly leaves the ISR and the ELR, unless it is the last member of their union.
+    /// The broker epoch from the broker's clean shutdown file, or `None` after an unclean shutdown.
+    /// After an unclean shutdown the broker is removed from each ISR and ELR, unless it is the
+    /// partition's only remaining member of either.
     pub previous_epoch: Option<i64>,
 }
 
@@ -199,8 +201,9 @@ pub struct SetReplicaState {
     pub broker_epoch: i64,
     pub topic_id: Uuid,
     pub partition: i32,
-    /// The leader epoch that the broker had applied. It keeps a delayed report from undoing an
-    /// operator's election of an offline replica.
+    /// The partition's leader epoch as last seen by the reporting broker. The controller uses it to
+    /// detect a delayed report, which could otherwise undo an operator's election of an offline
+    /// replica.
     pub leader_epoch: i32,
     pub state: ReplicaState,
 }
@@ -237,9 +240,9 @@ pub type Outcome = Result<Vec<Record>, ControlError>;
 pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> Outcome {
     let mut records = decide_changes(defaults, image, command)?;
     if image.level() >= DATA_SAFETY {
-        // To keep failovers fast, assume that fencing a broker removes no replicas. If it does
-        // complete a reassignment, the removed replica gets no `DeletionProof`, so its broker may
-        // leave the unused log on disk.
+        // To keep failovers fast, do not check for removed replicas when a broker is fenced. If the
+        // fencing happens to complete a reassignment, no `DeletionProof` (permission to delete the
+        // log) is written for the removed replica, so its log may stay on disk.
         let assignments = match command {
             Command::FenceBroker { .. } => Assignments::Unchanged,
             _ => Assignments::MayHaveChanged,

@@ -5,8 +5,9 @@ use super::state::State;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{ControlError, ModeRecord, Record};
 
-/// Sets or clears the target store of a switch. The generation and the serving store must match the
-/// current record, so a request based on stale state is rejected.
+/// Starts a mode switch by setting its target store, or aborts one by clearing it. The request must
+/// name the current metadata store and its generation number, so a request based on stale state is
+/// rejected.
 pub(super) fn change(state: State<'_>, requested: &ModeRecord) -> Outcome {
     let reject = |reason: &str| Err(ControlError::InvalidRequest(reason.into()));
     let current = state.image.mode.as_deref();

@@ -20,8 +20,8 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     check_epochs(partition, request)?;
     check_isr(partition, request)?;
     for (member, epoch) in &request.isr {
-        // A read-only replica may stay in the ISR but not join it. `change` removes it as soon as a
-        // writable member can take over.
+        // A read-only replica may stay in the ISR, but may not join it. `election::change` removes
+        // it from the ISR as soon as a writable member can take over.
         let may_be_in_sync = match partition.replica_state(*member) {
             ReplicaState::Online => true,
             ReplicaState::ReadOnly => partition.isr.contains(member),
@@ -33,7 +33,8 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     }
     let resigns = request.isr.iter().all(|(member, _)| *member != request.broker);
     let rules = match resigns {
-        // The leader's log may be corrupt, so it must not be elected until it has caught up again.
+        // The leader is removing itself from the ISR, so its log may be corrupt. Treat that as an
+        // unclean shutdown, so that it is not elected again until it has caught up.
         true => Rules::new(state).stopped_uncleanly(request.broker),
         false => Rules::new(state),
     };
@@ -130,7 +131,8 @@ pub(super) fn set_replica_state(state: State<'_>, request: &SetReplicaState) -> 
     }
     let states = partition.states.with(broker, request.state);
     let after = match request.state {
-        // Treat this as an unclean shutdown: the log may return truncated, or from a backup.
+        // Treat an offline replica like an unclean shutdown, because its log may come back
+        // truncated or restored from a backup.
         ReplicaState::Offline => {
             change(partition, Rules::new(state).stopped_uncleanly(broker), |after| {
                 after.states = states;

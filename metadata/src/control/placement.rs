@@ -1,4 +1,5 @@
-//! Describes the brokers to the planner, which places the replicas of new partitions.
+//! Places the replicas of new partitions, by passing the brokers' racks and availability to the
+//! `planner` crate.
 
 use planner::{Availability, Brokers, Shortage};
 use uuid::Uuid;

@@ -7,8 +7,9 @@ use super::state::{Defaults, State};
 use crate::can_stop::Redundancy;
 use crate::{ClusterImage, Command, ControlError};
 
-/// Rejects the unregistration of a running broker that a partition needs for its minimum ISR. The
-/// active controller calls this on the image that it then decides the command on.
+/// Rejects unregistering a running broker if a partition would then fall below
+/// `min.insync.replicas`. The active controller calls this just before it executes the command,
+/// with the same `image`.
 pub fn check_disruption(
     defaults: &Defaults,
     image: &ClusterImage,

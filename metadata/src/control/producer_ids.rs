@@ -7,7 +7,8 @@ use crate::{BrokerId, ControlError, ProducerIds, Record};
 /// The number of ids in a block, as in Kafka.
 pub(super) const BLOCK_LEN: i64 = 1000;
 
-/// Allocates the next block: `[next - 1000, next)` of the returned record.
+/// Allocates the next block of 1000 producer ids. The block ends just before `next` in the returned
+/// record.
 pub(super) fn allocate(state: State<'_>, broker: BrokerId, broker_epoch: i64) -> Outcome {
     state.check_broker_epoch(broker, broker_epoch)?;
     let first = state.image.producer_ids.as_ref().map_or(0, |it| it.next);

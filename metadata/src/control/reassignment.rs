@@ -27,8 +27,9 @@ pub(super) fn reassign(
     Ok(after.into_iter().map(Record::from).collect())
 }
 
-/// Makes `broker` the leader by an unclean election, in an epoch above `log_epoch`. Its replica may
-/// be offline, because the broker replaces the log when it applies this election.
+/// Makes `broker` the leader by an unclean election, with a leader epoch above `log_epoch`, the
+/// last epoch of the log being restored. The broker's replica may be offline, because the broker
+/// swaps in the restored log when it applies this election.
 pub(super) fn elect_replica(
     state: State<'_>,
     (topic_id, partition): (Uuid, i32),

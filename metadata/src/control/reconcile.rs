@@ -52,8 +52,8 @@ pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
             records.push(Record::Topic(Topic { partitions, ..Topic::clone(topic) }));
         }
     }
-    // Metadata just adopted from Kafka has no registered brokers, so its leaders and ISRs name
-    // stopped brokers. Take them out of the ISR, but keep them eligible to lead.
+    // Metadata that was just imported from Kafka has no registered brokers, so its leaders and ISRs
+    // refer to stopped brokers. Remove those brokers from the ISR, but keep them eligible to lead.
     if state.image.brokers.is_empty() {
         let adopted = state.image.partitions.values();
         let adopted = adopted.filter(|it| state.image.topics.contains_key(&it.id.topic));

@@ -5,8 +5,9 @@ use super::state::State;
 use crate::features::REPLICA_STATES;
 use crate::{BrokerId, Partition, RemovedReplica, ReplicaStates};
 
-/// The maximum length of a partition's list of removed replicas. A broker that returns after its
-/// entry was evicted leaves the unused log on disk instead of deleting it.
+/// The maximum number of removed replicas that a partition's metadata lists. If a broker comes back
+/// after its entry was evicted from the list, it leaves the unused log on disk instead of deleting
+/// it.
 const REMOVED_MAX: usize = 8;
 
 /// Updates `after.states` (offline, read-only and removed replicas, and the last known ELR) when a
@@ -26,8 +27,9 @@ pub(super) fn update(
     states.offline.retain(is_replica);
     states.read_only.retain(is_replica);
 
-    // Keep former ISR and ELR members in the last known ELR. Nothing is committed below the minimum
-    // ISR, so each of them once had every committed record.
+    // While the ISR is below `min.insync.replicas`, keep former ISR and ELR members in the last
+    // known ELR. The high watermark does not advance meanwhile, so each of them once had every
+    // committed record.
     if state.defaults.elr_enabled && after.isr.len() < min_isr {
         let former = before.isr.iter().chain(&before.elr).chain(&before.states.last_known_elr);
         let is_eligible = |id: &BrokerId| after.isr.contains(id) || after.elr.contains(id);
@@ -50,15 +52,17 @@ pub(super) fn update(
 
     states.removed.retain(|it| !is_replica(&it.broker));
     if may_have_lost_records {
-        // The last eligible replica shut down uncleanly, possibly before these replicas were
-        // removed. They may have records that it lost, so make them keep their logs.
+        // The partition's last eligible replica shut down uncleanly, and may have lost records that
+        // the removed replicas still have. Mark the removed replicas so that their brokers keep the
+        // logs.
         states.removed.iter_mut().for_each(|it| it.leader_epoch = RemovedReplica::KEEP_RECORDS);
     }
     for &broker in before.replicas.iter().filter(|id| !is_replica(id)) {
         let leader_epoch = match is_unreconciled(&broker) {
             true => RemovedReplica::KEEP_RECORDS,
-            // Do not record the removal in the partition if the broker is active. That broker reads
-            // the `DeletionProof`, which lets it delete the log, before the proof is evicted.
+            // Do not add an active broker to the partition's list of removed replicas. An active
+            // broker promptly sees the `DeletionProof` record, which is enough to let it delete the
+            // log.
             false if state.image.is_active(broker) => continue,
             false => after.leader_epoch,
         };
@@ -75,8 +79,9 @@ fn may_have_last_copy(partition: &Partition, id: BrokerId) -> bool {
         || partition.removal_epoch(id) == Some(RemovedReplica::KEEP_RECORDS)
 }
 
-/// Records that the leader of `partition` was just elected uncleanly. Its log now defines the
-/// partition, even if it was offline: the broker then starts with an empty or restored log.
+/// Updates the replica states after an unclean election of the partition's leader. The leader's log
+/// becomes authoritative. If the leader's replica was offline, that state is cleared, and the
+/// broker starts with an empty or restored log.
 pub(super) fn record_unclean_election(state: State<'_>, partition: &mut Partition) {
     if state.image.level() < REPLICA_STATES {
         return;

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The maximum size of one topic's assignment, which must fit as JSON in a znode of 1 MiB. The
-/// limit applies in both modes, so that a mode switch is always possible.
+/// limit also applies in raft mode, so that a switch to ZooKeeper is always possible.
 const ASSIGNMENT_BYTES_MAX: usize = 1_000_000;
 
 /// The maximum length of a topic name, as in Kafka. It leaves space for the partition number in a

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How a metadata store differs from the metadata that servers saw earlier. The variants are stored
-/// by position, so add new ones only at the end.
+/// How a metadata store conflicts with the metadata that servers saw earlier. The variants are
+/// serialized by index, so add new ones only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConflictKind {
     Empty,

@@ -1,4 +1,4 @@
-//! A bounded summary of the newest metadata that a server has seen.
+//! Defines [`Mark`], a size-limited summary of the newest metadata that a server has seen.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -81,9 +81,10 @@ impl Mark {
             || directories(image).any(|id| self.directories.contains(&id))
     }
 
-    /// Whether the server may have seen a different metadata store than that of `image`: it saw no
-    /// topics although `image` has some, and none of the broker incarnations in `image`. Directory
-    /// ids are no evidence, because a broker registers the same ones in every store.
+    /// Whether this summary may come from an unused metadata store, rather than from the store of
+    /// `image`. That is assumed if the summary has no topics although `image` has some, and shares
+    /// no broker incarnation id with `image`. Directory ids are not compared, because a broker
+    /// registers the same ones in every store.
     pub(super) fn may_be_from_unused_store(&self, image: &ClusterImage) -> bool {
         let is_registered = |seen: &SeenBroker| {
             image.brokers.get(&seen.id).is_some_and(|it| it.incarnation == seen.incarnation)

@@ -28,8 +28,8 @@ pub struct StoreState<'a> {
     pub image: &'a ClusterImage,
     /// The store's state when the active controller was elected. `None` on all other servers.
     pub start: Option<TermStart>,
-    /// The hash ([`digest`]) that this store's metadata had at the offset that the server last saw.
-    /// `None` if it is unknown, or if that offset is from another controller term.
+    /// The hash ([`digest`]) of this store's metadata at the offset in the [`Mark`] being checked.
+    /// `None` if the hash is unknown, or if that offset is from another controller term.
     pub digest_at_mark: Option<u64>,
 }
 
@@ -94,23 +94,25 @@ pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
     check_counters(mark, image)
 }
 
-/// Whether the metadata store was lost and rebuilt after the server saw it (`mark`). Such a
-/// recovery skips ahead in the store's generation number or in the broker epochs.
+/// Whether the metadata store was lost and rebuilt by a recovery after a server saw the state in
+/// `mark`. A recovery is recognized by the jump that it makes in the store's generation number or
+/// in the broker epochs.
 fn was_recovered_since(mark: &Mark, store: StoreState<'_>) -> bool {
     let skipped =
         store.image.last_broker_epoch.as_deref().is_some_and(|it| *it > mark.broker_epoch);
     match store.position.epoch.generation.saturating_sub(mark.position.epoch.generation) {
         0 => false,
         1 => skipped,
-        // The generation rose by two or more, through a recovery or several mode switches. Tell
-        // them apart by `left_at_ms`, which only a mode switch sets.
+        // The store's generation number rose by two or more, which means either a recovery or
+        // several mode switches. Distinguish them by `left_at_ms`, which only a mode switch sets.
         _ => skipped || store.image.mode.as_ref().is_none_or(|it| it.left_at_ms == 0),
     }
 }
 
 fn check_unrelated(mark: &Mark, image: &ClusterImage) -> Result<(), Conflict> {
-    // Accept this unrelated store if the server has seen no topics: it has no data to lose, and may
-    // have first joined an empty store by mistake.
+    // The store has nothing in common with the metadata that the server saw. Accept it anyway if
+    // the server saw no topics, because the server then has no data to lose. It may have joined an
+    // empty store by mistake earlier.
     let saw_no_brokers = mark.brokers.is_empty() && !image.brokers.is_empty();
     if mark.topics.is_empty() && (saw_no_brokers || !image.topics.is_empty()) {
         return Ok(());
@@ -156,8 +158,8 @@ fn check_lineage(
     check_term_end(mark, terms.next().copied().or(uncommitted))
 }
 
-/// Checks that no metadata was lost at a controller failover: `next`, the first term after the one
-/// that the server saw (`mark`), must have started with everything that the server saw.
+/// Checks that no metadata was lost at a controller failover. `mark` summarizes what a server saw
+/// in one controller term. The following term (`next`) must have started with all of that metadata.
 fn check_term_end(mark: &Mark, next: Option<TermStart>) -> Result<(), Conflict> {
     match next.filter(|it| it.epoch.generation == mark.position.epoch.generation) {
         Some(next) => check_reached(mark, next.offset, next.fingerprint),

@@ -1,5 +1,5 @@
-//! Tests of the check that a store continues the history that a server has seen, with and without a
-//! `Lineage`.
+//! Tests of the check that detects a wiped, replaced or rolled back metadata store, with and
+//! without a `Lineage` (the store's record of controller terms).
 
 use super::ConflictKind::{Edited, Empty, Foreign, Forked, Older};
 use super::*;
@@ -193,8 +193,8 @@ fn a_frame_detects_truncation_and_corruption_of_any_byte() {
     }
 }
 
-/// The encoding must not change: controllers store these values, and servers of different releases
-/// exchange them.
+/// The encoding of `Mark` and `Conflict` must not change, because controllers store these values,
+/// and servers of different releases exchange them.
 #[test]
 fn marks_and_conflicts_have_the_bytes_of_the_golden_file() {
     let line = |name: &str, bytes: Vec<u8>| {

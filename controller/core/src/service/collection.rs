@@ -26,9 +26,10 @@ pub(crate) struct Collection {
 struct Reports {
     epoch: ControllerEpoch,
     latest: LogReports,
-    /// When the current process of each broker first reported its logs.
+    /// When each broker first reported the state of its partition logs since it last started.
     since: BTreeMap<BrokerId, Instant>,
-    /// The brokers that a warning has already named for not reporting their logs.
+    /// The brokers for which a warning about a missing partition log report has already been
+    /// logged.
     logged_missing: BTreeSet<BrokerId>,
 }
 
@@ -57,8 +58,8 @@ impl Collection {
         self.round().as_ref().map(|it| it.id)
     }
 
-    /// Adds a broker's copy of the metadata. Returns false if no round is open or the round is
-    /// full.
+    /// Stores a broker's copy of the metadata for a recovery. Returns false if no collection is in
+    /// progress, or if `COPIES_MAX` copies are already stored.
     pub(super) fn add(&self, mut copy: ImageCopy) -> bool {
         let mut round = self.round();
         let Some(round) = round.as_mut().filter(|it| it.copies.len() < COPIES_MAX) else {
@@ -100,8 +101,8 @@ impl Collection {
         self.reports().since.get(&broker).is_some_and(|it| it.elapsed() >= self.timeout)
     }
 
-    /// Records that a warning has named this broker for not reporting its logs. Returns false if
-    /// one already has since the broker's last report.
+    /// Records that a warning is logged about this broker's missing partition log report. Returns
+    /// false if that warning was already logged since the broker's last report.
     pub(super) fn note_missing(&self, broker: BrokerId) -> bool {
         self.reports().logged_missing.insert(broker)
     }

@@ -56,7 +56,8 @@ pub struct ControllerService {
     /// added later, because they depend on which metadata stores are open.
     pub leases: Leases,
     pub requests: mpsc::Sender<Queued>,
-    /// The priority queue for the requests of heartbeat handlers.
+    /// The high-priority queue on which heartbeat handlers send requests to the controller's event
+    /// loop.
     pub urgent: mpsc::Sender<Queued>,
     pub leadership: watch::Receiver<Leadership>,
     pub multiplexer: StoreMultiplexer,
@@ -73,8 +74,8 @@ pub struct ControllerService {
     pub(crate) collection: Collection,
     pub(crate) access: AccessControl,
     pub(crate) settings: Vec<grpc::Setting>,
-    /// The log end of the KRaft metadata that `janus adopt prepare` saved for this controller to
-    /// import. `None` if nothing was saved, or if this controller has served before.
+    /// The log end position of the Apache Kafka (KRaft) metadata that `janus adopt prepare` saved
+    /// for import. `None` if nothing was saved, or if this controller has served before.
     pub(crate) adopted: Option<metadata::adopted::LogEnd>,
 }
 
@@ -147,8 +148,9 @@ impl ControllerService {
         }
     }
 
-    /// Describes the brokers as observers of the quorum (KIP-836). A broker that has applied the
-    /// `published` offset is reported at `committed`, because the raft entries in between hold no
+    /// Describes the brokers as observers of the quorum (KIP-836). `published` is the offset of the
+    /// latest metadata image, and `committed` is the store's committed offset. A broker that has
+    /// applied `published` is reported at `committed`, because the raft entries in between hold no
     /// metadata.
     fn observers(&self, published: Offset, committed: Offset) -> Vec<grpc::QuorumMember> {
         let now_ms = crate::term::unix_ms();
@@ -264,8 +266,9 @@ impl grpc::controller_server::Controller for ControllerService {
         let publication = self.publication.clone();
         let is_broker = request.broker_id >= 0;
         let end = stream::once(async move {
-            // End a broker's stream at once, so that it looks for the next controller. The leader
-            // of a mode switch's target store instead waits to learn whether the switch committed.
+            // If the receiver is a broker, end the stream at once, so that it looks for the next
+            // active controller. Otherwise the receiver is copying the metadata for a mode switch,
+            // so wait to tell it whether the switch was committed.
             let left = if is_broker { None } else { multiplexer.progress().left().await };
             // After a mode switch, send the hash of the final metadata, so that the leader of the
             // new store can verify what it has copied.
@@ -298,8 +301,8 @@ impl grpc::controller_server::Controller for ControllerService {
         let QuorumState { mode, committed_offset, members, zookeeper_connect } =
             self.multiplexer.state();
         let described = self.publication.current().filter(|_| !seeks_active);
-        // Omit the quorum's observers for a standby controller, which does not use them. A standby
-        // is recognized by the `report` field of its request.
+        // Do not list the quorum's observers (the brokers) if the caller is a standby controller,
+        // which does not use them. Only standbys set `request.report`.
         let observed = described.as_ref().filter(|_| request.report.is_none());
         let mut reply = DescribeQuorumReply {
             observers: observed
@@ -524,8 +527,9 @@ impl ControllerService {
         };
         recorder::record(Event::Heartbeat { broker: id });
         if let Some(revival) = self.heartbeats.beat(&beat, published.offset) {
-            // The session had expired, so wait for pending commits, which may fence the broker. The
-            // response renews the broker's lease, so its metadata offset must cover that fencing.
+            // The broker's session had expired, so a pending commit may be about to fence it. Wait
+            // for pending commits before responding, because the response renews the broker's lease
+            // and must carry a metadata offset that includes any fencing.
             self.decide(&self.urgent, Vec::new()).await.ok()?;
             self.heartbeats.decided(id, revival);
         }
@@ -562,8 +566,8 @@ impl ControllerService {
         match self.decide(&self.urgent, vec![command]).await {
             Ok(RequestResult { offset, outcomes, .. }) => match outcomes.into_iter().next() {
                 Some(Ok(_)) => Some(Some(offset)),
-                // Do not warn of a stale broker epoch: another incarnation has registered, which
-                // the heartbeat response will report.
+                // Do not log a warning for a stale broker epoch. It only means that a newer process
+                // of this broker has registered, and the heartbeat response reports that.
                 Some(Err(ControlError::StaleBrokerEpoch { .. })) | None => Some(None),
                 Some(Err(error)) => {
                     warn!("Rejected {name}: {error}");

@@ -153,7 +153,8 @@ impl ControllerService {
             ),
         ];
         if *next != (Store::ZooKeeper { connect: String::new() }) {
-            // Every controller will have to open the target, so all of them check it.
+            // Check the target store of the mode switch from every controller, because each of them
+            // will have to open it.
             let (here, elsewhere) = tokio::join!(
                 self.check_target(&**stores, next, image),
                 self.check_target_on_peers(next, image)
@@ -166,7 +167,8 @@ impl ControllerService {
         preconditions
     }
 
-    /// Checks that this controller can use `next`, and that the switch may overwrite its contents.
+    /// Checks that this controller can use `next`, the target store of a mode switch, and that its
+    /// contents are safe to overwrite.
     async fn check_target(
         &self,
         stores: &dyn Stores,
@@ -219,7 +221,8 @@ impl ControllerService {
         Ok(CheckStoreReply { problem })
     }
 
-    /// Names the controllers that do not respond, and so could not follow a switch.
+    /// Returns a message naming the controllers that do not respond, if any. They could not take
+    /// part in a mode switch.
     async fn unresponsive_controllers(&self, image: &ClusterImage) -> Option<String> {
         let query = |peers: Peers, controller: Arc<Controller>| async move {
             let endpoint = peers.address(controller.id, &controller.endpoint);
@@ -286,7 +289,8 @@ fn parse_store(name: &str) -> Result<Store, Status> {
         .map_err(|error| Status::invalid_argument(format!("invalid store name: {error}")))
 }
 
-/// Describes the brokers that block a switch, and the remedy.
+/// Returns a message naming the brokers that block a mode switch because they cannot reach the
+/// target ZooKeeper ensemble, if any.
 fn absent_brokers(image: &ClusterImage, prepared: &Prepared) -> Option<String> {
     let next = image.mode.as_ref()?.next.as_ref()?;
     let absent = unprepared(image, prepared).filter(|brokers| !brokers.is_empty())?;

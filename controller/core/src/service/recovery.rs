@@ -35,7 +35,8 @@ use crate::watch::Snapshot;
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest time that a ReadMetadata request waits for brokers to send their metadata.
 const COLLECT_MAX: Duration = Duration::from_secs(30);
-/// Collecting the brokers' metadata ends this long after the recovery tool last asked for results.
+/// How long the controller keeps collecting the brokers' metadata after the last request from the
+/// recovery tool.
 const COLLECTION_LEASE: Duration = Duration::from_secs(10);
 /// The timeout for persisting the hint, the file that names the store holding the metadata.
 const HINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -121,8 +122,8 @@ impl ControllerService {
         }
     }
 
-    /// Records a broker's log report, and elects a leader for each partition that now has all its
-    /// reports.
+    /// Records a broker's report of its partition logs. Then elects a leader for each partition for
+    /// which all the required brokers have reported.
     pub(super) async fn take_log_report(
         &self,
         request: Request<Streaming<MetadataCopy>>,
@@ -162,7 +163,8 @@ impl ControllerService {
         Ok(())
     }
 
-    /// The leader elections that the log report from `sender` may make possible.
+    /// Returns the leader election commands to try now that broker `sender` has reported its
+    /// partition logs.
     fn elections(
         &self,
         image: &ClusterImage,
@@ -183,8 +185,9 @@ impl ControllerService {
             let partitions = if is_overdue { &mut overdue } else { &mut waiting };
             partitions.insert((topic_id, partition.id.partition));
         }
-        // Elections that are past the unclean recovery timeout wait only for the last known ELR and
-        // for connected brokers, which may still be recovering their logs.
+        // Once the unclean recovery timeout has passed, an election waits only for the last known
+        // ELR and for connected brokers, which may still be recovering their logs. So keep only the
+        // connected brokers' reports for those elections.
         let mut connected = reports.clone();
         connected.retain(|id, _| {
             image.brokers.get(id).is_some_and(|it| self.connections.is_connected(*id, it.epoch))

@@ -167,8 +167,9 @@ fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> 
     }
 }
 
-/// Encodes a command's outcome for the response. To fit into a gRPC message, only the first
-/// partition record is kept. ACLs, credentials and records too new for `sender` are omitted.
+/// Encodes a command's outcome for the response. Only the first partition record is kept, so that
+/// the response fits into a gRPC message. ACLs, credentials and records above the caller's feature
+/// level (`sender`) are omitted.
 fn brief(outcome: Outcome, sender: Level) -> Bytes {
     let outcome = outcome.map(|mut records| {
         let mut partitions = 0;

@@ -56,7 +56,7 @@ pub(super) struct Copy {
     pub(super) source: Arc<Opened>,
     /// Metadata stores with a generation number below this were abandoned by `janus mode recover`.
     pub(super) lost_before: u32,
-    /// The leader and epoch of the source store.
+    /// The current leader and epoch of the store that the metadata is copied from.
     pub(super) active: watch::Receiver<Leadership>,
     pub(super) peers: Peers,
     pub(super) publication: Arc<Publication>,
@@ -84,8 +84,9 @@ struct Received {
 enum Stopped {
     /// The stream failed or ended. The task must reconnect to the active controller.
     Ended(String),
-    /// The switch is committed in the source store, as reported by the active controller or by that
-    /// store. Only the active controller also sends the fingerprint of the final image.
+    /// The mode switch was committed in the source store, with this record. The second field is the
+    /// fingerprint (hash) of the final metadata. It is set only if the active controller reported
+    /// the commit.
     Left(ModeRecord, Option<u64>),
     /// Reading or writing a metadata store failed. The target store of the mode switch must be
     /// reloaded.
@@ -397,9 +398,9 @@ impl Copy {
         if finished.fingerprint == source.fingerprint {
             return Ok(());
         }
-        // Keep a raft target that has every commit up to the switch, although it differs from the
-        // source. A raft log cannot be edited, so the difference must be a manual edit in
-        // ZooKeeper.
+        // Accept the difference if the target is a raft store that has copied every commit up to
+        // the switch. A raft log cannot be edited by hand, so the difference must come from a
+        // manual edit of the source in ZooKeeper.
         let is_complete = copy.copied.is_some_and(|copied| copied.offset + 1 == position.offset);
         if is_complete && matches!(self.target.store, Store::Raft { .. }) {
             warn!("Ignoring changes that another client made to the source store");
@@ -424,8 +425,9 @@ impl Copy {
         self.read_back(&source).await
     }
 
-    /// Checks that the cluster has never used the target store, because copying over it again would
-    /// lose the changes made there. Every controller must confirm this, since only one may know.
+    /// Checks that the cluster has never served from the target store, because overwriting the
+    /// store would lose the changes made there. Every controller must confirm this, since a single
+    /// controller may be the only one to have seen the store in use.
     async fn check_never_served(&self, source: &ClusterImage) -> Result<(), CommitError> {
         for controller in source.controllers.values() {
             if controller.id == self.peers.me {

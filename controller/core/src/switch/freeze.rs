@@ -1,5 +1,5 @@
-//! Decides when the active controller pauses metadata changes (a freeze), so that the target of a
-//! mode switch can catch up.
+//! Decides when the active controller pauses metadata changes (a freeze), so that the target store
+//! of a mode switch can catch up with the current store.
 
 use std::time::Duration;
 
@@ -13,12 +13,13 @@ use crate::watch::Snapshot;
 /// How long a mode switch may pause metadata changes. The controller then resumes them and retries
 /// later.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum backoff after a freeze times out. The backoff doubles up to this limit, so that an
-/// unavailable target delays few commands.
+/// The maximum backoff before a mode switch pauses metadata changes again, after a pause has timed
+/// out. The backoff doubles up to this limit, so that an unavailable target store delays few
+/// commands.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// How many commits the target store of a mode switch may be behind when metadata changes are
-/// paused. It catches up in one write. A busy cluster makes about this many commits during one
-/// write to a slow ZooKeeper ensemble.
+/// The maximum number of commits by which the target store of a mode switch may lag when metadata
+/// changes are paused. The target catches up on them in one write. The value is about what a busy
+/// cluster commits during one write to a slow ZooKeeper ensemble.
 const LAG_COMMITS_MAX: u64 = 100;
 
 /// Tracks whether metadata changes are paused for a mode switch.
@@ -65,7 +66,8 @@ impl Freeze {
             *self = Self::default();
             return None;
         };
-        // Ignore a late confirmation for the target of an aborted switch.
+        // Ignore the reported copy progress if it is for a different target store. It may be a late
+        // message from an aborted mode switch.
         let confirmed =
             state.confirmed.as_ref().filter(|it| mode.next.as_ref() == Some(&it.target));
         let position = Position { epoch: committed.epoch, offset: committed.offset };

@@ -57,7 +57,8 @@ pub trait Stores: Send + Sync + 'static {
     /// Deletes the SCRAM credentials from the old metadata store after a mode switch.
     async fn remove_credentials(&self, _left: &Store, _generation: u32) {}
 
-    /// Persists which stores to open at the next start. The file is synced before this returns.
+    /// Persists `hint`, which names the metadata stores to open at the next start. The file is
+    /// synced before this returns.
     async fn remember(&self, hint: &Hint) -> Result<(), StoreError>;
 
     /// The ephemeral znodes that brokers must hold while the cluster uses this metadata store.

@@ -37,13 +37,15 @@ use crate::watch::Publication;
 /// How long a starting controller waits for its peers to say which store holds the metadata.
 const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Presents all stores that this controller has open as one. Clones share the stores.
+/// A single handle that delegates to whichever of this controller's open metadata stores is
+/// current. Clones share the stores.
 #[derive(Clone)]
 pub struct StoreMultiplexer(Arc<Inner>);
 
 struct Inner {
     me: ControllerId,
-    /// Opens other stores. `None` if the process uses a single store for its whole lifetime.
+    /// The factory that opens metadata stores. `None` if the process uses a single store for its
+    /// whole lifetime.
     stores: Option<Arc<dyn Stores>>,
     state: watch::Sender<State>,
     leadership: watch::Sender<Leadership>,
@@ -171,14 +173,14 @@ impl StoreMultiplexer {
         self.0.state.borrow().target.clone()
     }
 
-    /// Makes this controller open the stores that a metadata recovery has chosen. The other
-    /// controllers learn of them by asking this one.
+    /// Makes this controller open the metadata stores in `hint`, which a metadata recovery has
+    /// chosen. The other controllers find out when they query this controller.
     pub(crate) fn move_to(&self, hint: Hint) {
         self.0.requested_hint.send_replace(Some(hint));
     }
 
-    /// Prevents stores older than generation `lost_before` from serving on this controller. The
-    /// change is on disk before this returns.
+    /// Stops this controller from using metadata stores whose generation (sequence number) is below
+    /// `lost_before`. The change is on disk before this returns.
     pub(crate) async fn abandon_stores(&self, lost_before: u32) {
         let mut states = self.0.state.subscribe();
         self.move_to(Hint { lost_before, ..self.hint() });
@@ -210,8 +212,9 @@ impl MetadataStore for StoreMultiplexer {
         }
         let home = self.home();
         let led = home.quorum.store().leadership().borrow().epoch;
-        // Do not read a store that the cluster is known to have left. That would delay the read
-        // with which the new store verifies its copy.
+        // Do not load the old metadata store if a mode switch away from it is already committed.
+        // Loading it would delay the new store's leader, which reads the old store to verify the
+        // copied metadata.
         let latest = home.quorum.mode().borrow().as_ref().map_or(0, |it| it.generation);
         if self.0.stores.is_some() && latest > self.hint().generation {
             let current = ControllerEpoch { generation: latest, term: 0 };

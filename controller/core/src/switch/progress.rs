@@ -82,11 +82,12 @@ pub(crate) enum Leaving {
 pub(crate) struct Report {
     pub(crate) records_copied: u64,
     pub(crate) problem: String,
-    /// The generation of the metadata store that this controller has just switched to. It is set
-    /// until the first response to a command, which ends the pause measured in `freeze`.
+    /// The generation (sequence number) of the metadata store that this controller has just
+    /// switched to. It is cleared by the first response to a command, which marks the end of the
+    /// pause in metadata changes.
     taken_over: Option<u32>,
-    /// The new store's generation, and the milliseconds for which the last mode switch paused
-    /// metadata changes. Set only on the controller that completed the switch.
+    /// The new store's generation (sequence number), and how long the last mode switch paused
+    /// metadata changes, in milliseconds. Set only on the controller that completed the switch.
     pub(crate) freeze: Option<(u32, i64)>,
     /// The number of requests that were queued when this controller committed the switch.
     pub(crate) queued: usize,
@@ -126,8 +127,8 @@ impl Progress {
         self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that this controller has activated the target store. Its next response ends the
-    /// measured pause in metadata changes.
+    /// Records that this controller has started serving from the target store of a mode switch. The
+    /// next response to a command marks the end of the pause in metadata changes.
     pub(crate) fn take_over(&self, generation: u32) {
         self.report().taken_over = Some(generation);
     }

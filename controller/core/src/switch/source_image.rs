@@ -27,7 +27,7 @@ pub(super) struct SourceImage {
 }
 
 impl SourceImage {
-    /// Discards the incomplete update of the previous stream.
+    /// Prepares for a new metadata stream by discarding any partly received update.
     pub(super) fn begin(&mut self) {
         self.records.clear();
         self.full = false;

@@ -12,7 +12,7 @@ use metadata::{
 
 const EPOCH: ControllerEpoch = ControllerEpoch { generation: 1, term: 1 };
 
-/// A command for the fake controller below.
+/// Builds a command for this file's fake `decide` function, which acts on the `feature` string.
 fn command(feature: &str) -> Command {
     Command::DeleteTopic { topic: TopicSelector::Name(feature.into()) }
 }
@@ -42,7 +42,7 @@ fn decide(image: &ClusterImage, command: &Command) -> (Vec<Record>, Outcome) {
     (Vec::new(), outcome)
 }
 
-/// All parts of a batch, in order.
+/// Returns the commits into which a batch is split, in order.
 fn parts(batch: &mut Batch) -> Vec<Commit> {
     let rest = &mut batch.rest;
     std::iter::successors(batch.commit.take(), |before| rest.next(&before.image)).collect()

@@ -131,7 +131,8 @@ async fn the_first_controller_forms_the_cluster() {
     assert_eq!(formed.epoch, epoch);
     assert_eq!(formed.image.cluster_id.as_deref(), Some(CLUSTER));
 
-    // The next term writes only the record that adds it to the store's history of terms.
+    // Elect the controller again. The new term must write only one record, which adds the term to
+    // the store's list of controller terms.
     running.store.depose();
     running.publication.subscribe().wait_for(Option::is_none).await.unwrap();
     let again = running.elect();
@@ -169,8 +170,8 @@ async fn a_session_ends_nine_seconds_after_the_last_heartbeat() {
     }
     let fenced = running.until(|image| is_fenced(image, 1)).await;
     let silent_for = started.elapsed() - 10 * INTERVAL;
-    // Expect fencing one heartbeat interval late: sessions are extended when all brokers are
-    // silent.
+    // Expect the broker to be fenced one heartbeat interval after its session timeout, because the
+    // controller extends sessions while no broker is sending heartbeats.
     let due = SESSION + INTERVAL;
     assert!(silent_for >= due && silent_for < due + INTERVAL / 20, "{silent_for:?}");
     assert_eq!(fenced.image.brokers[&1].epoch, epoch);
@@ -273,7 +274,8 @@ async fn rejoin(running: &Running, image: &ClusterImage) {
     running.submit(alter).await.unwrap();
 }
 
-/// A store may reject a record that passed the size check, because its own encoding can be longer.
+/// A store's encoding of a record can be larger than the size that the controller checked, so the
+/// store may reject the record. Only the command that produced it must fail.
 #[tokio::test(start_paused = true)]
 async fn a_record_that_the_store_rejects_fails_only_its_own_command() {
     let running = start(&Arc::new(MemoryStore::new(1)), options(101), None);

@@ -50,7 +50,7 @@ async fn a_cluster_stays_at_the_level_of_its_oldest_server() {
     let error = first.submit(finalize()).await.unwrap_err().to_string();
     assert!(error.contains("broker 2 is unreachable"), "{error}");
 
-    // Broker 2 is rolled back.
+    // Simulate a downgrade of broker 2 to an older release.
     register_outdated(&mut second).await.unwrap();
     second.epoch += 1;
     second.watch().await;

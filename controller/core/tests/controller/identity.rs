@@ -123,8 +123,9 @@ async fn a_standby_whose_replica_has_diverged_stops_the_active_controller() {
     let Position { epoch, offset } = current_mark(&ensemble).await.position;
     let other =
         [Record::Topic(Topic { name: "other".into(), id: Uuid::from_u128(77), partitions: 0 })];
-    // Commit until this diverged store passes the leader's offset. The extra commits allow for the
-    // standby's registration, which advances that offset.
+    // Commit until the standby's diverged store has a higher offset than the active controller's.
+    // The 4 extra commits allow for the standby's registration, which advances the active
+    // controller's offset.
     for _ in 0..offset + 4 {
         replica.store.commit(epoch, &other).await.unwrap();
     }

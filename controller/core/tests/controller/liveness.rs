@@ -45,7 +45,8 @@ fn a_session_ends_when_no_heartbeat_renews_it() {
     assert_eq!(sessions.live(), BTreeSet::from([2]));
 }
 
-/// The broker sends a second heartbeat before it gets the response to the first.
+/// After its session expires, a broker sends two heartbeats without waiting for a response. Both
+/// must wait for the controller's pending commands, which may fence the broker.
 #[test]
 fn a_heartbeat_after_session_expiry_waits_for_pending_decisions() {
     let mut sessions = sessions();
@@ -54,8 +55,8 @@ fn a_heartbeat_after_session_expiry_waits_for_pending_decisions() {
     sessions.expire(9000);
     let first = sessions.beat(&beat(1, 10, 100), 100, 9100).expect("it had run out");
     assert_eq!(sessions.beat(&beat(1, 10, 100), 100, 9101), Some(first));
-    // Let broker 1's session expire and renew it a second time. Calling `decided` for the first
-    // renewal must leave the second one pending.
+    // Let broker 1's session expire and be renewed a second time. Completing the first renewal with
+    // `decided` must not complete the second renewal.
     sessions.beat(&beat(2, 11, 100), 100, 18_000);
     sessions.expire(18_200);
     let second = sessions.beat(&beat(1, 10, 100), 100, 18_300).expect("it had run out");
@@ -70,8 +71,8 @@ fn sessions_last_one_interval_longer_while_no_broker_sends_heartbeats() {
     let mut sessions = sessions();
     sessions.begin(&image([broker(1, 10), broker(2, 11)]), 100, 0);
     sessions.beat(&beat(1, 10, 100), 100, 1500);
-    // No broker is sending heartbeats, so `expire` signals a controller handover and keeps both
-    // alive.
+    // No broker is sending heartbeats, so the controller itself may be partitioned. `expire`
+    // returns true to suggest a leadership transfer, and keeps both brokers alive.
     assert!(sessions.expire(9000));
     assert_eq!(sessions.live(), BTreeSet::from([1, 2]));
     assert!(sessions.expire(10_500));
@@ -99,7 +100,8 @@ fn a_takeover_gives_every_unfenced_broker_a_fresh_session() {
 fn brokers_get_one_more_interval_after_a_controller_stall() {
     let mut sessions = sessions();
     sessions.begin(&image([broker(1, 10), broker(2, 11)]), 100, 0);
-    // The controller process was paused from 1000 to 60000.
+    // Simulate a long pause of the controller process, by not calling `expire` until 60 seconds
+    // have passed.
     sessions.expire(60_000);
     assert_eq!(sessions.live(), BTreeSet::from([1, 2]));
     sessions.beat(&beat(1, 10, 100), 100, 60_100);
@@ -128,7 +130,8 @@ fn a_broker_is_unfenced_once_it_has_applied_its_own_registration() {
     sessions.beat(&ready, 110, 0);
     assert!(sessions.is_caught_up(1));
     assert_eq!(sessions.action(&ready, &image, &sessions.live()), HeartbeatAction::Unfence);
-    // A broker outside the live set stays fenced, even though it sends heartbeats.
+    // A broker that is not in the set of live brokers (empty here) stays fenced, even though it
+    // sends heartbeats.
     assert_eq!(sessions.action(&ready, &image, &BTreeSet::new()), HeartbeatAction::Nothing);
     let recovering = Beat { want_fence: true, ..ready };
     assert_eq!(sessions.action(&recovering, &image, &sessions.live()), HeartbeatAction::Nothing);
@@ -167,13 +170,15 @@ fn controlled_shutdown_waits_until_active_brokers_apply_the_leader_changes() {
         HeartbeatAction::BeginControlledShutdown
     );
 
-    // The leadership moved at offset 101, which not all brokers have applied yet.
+    // Move the partition's leadership to broker 2 at metadata offset 101. Broker 1 may not shut
+    // down until all other brokers have applied that offset.
     image.apply(&Record::Broker(Broker { in_controlled_shutdown: true, ..broker(1, 10) }));
     image.apply(&partition(2, &[2]));
     sessions.shutdown_began(1, 10, 101);
     sessions.beat(&beat(2, 11, 101), 101, 0);
     assert_eq!(sessions.action(&leave, &image, &sessions.live()), HeartbeatAction::Nothing);
-    // Broker 3's session expires, so the shutdown no longer waits for it.
+    // Let broker 3's session expire, so that broker 1's controlled shutdown stops waiting for
+    // broker 3 to apply the metadata.
     sessions.beat(&beat(2, 11, 101), 101, 5000);
     sessions.expire(9000);
     assert_eq!(sessions.action(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
@@ -189,7 +194,8 @@ fn only_leaderships_that_can_move_hold_up_a_shutdown() {
 
     image.apply(&partition(1, &[1, 2]));
     assert_eq!(sessions.action(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
-    // Broker 2 is unfenced before the shutdown completes, so the leadership can move.
+    // Unfence broker 2 before broker 1's controlled shutdown completes. Broker 1 must then hand its
+    // partition leadership over first.
     image.apply(&Record::Broker(broker(2, 11)));
     assert_eq!(
         sessions.action(&leave, &image, &sessions.live()),

@@ -78,7 +78,8 @@ async fn a_submitter_reads_its_own_writes() {
     assert_eq!(broker.image.topics["orders"].partitions, 1);
 }
 
-/// gRPC messages are limited to 4 MiB. A caller whose response exceeded that would retry forever.
+/// The response must fit into gRPC's message limit of 4 MiB even for a very large topic. Otherwise
+/// the caller would retry forever.
 #[tokio::test]
 async fn a_topic_with_many_partitions_gets_a_response_and_is_committed_once() {
     let (_ensemble, _controller, mut broker) = serving().await;
@@ -142,7 +143,8 @@ async fn a_standby_names_the_active_controller() {
     let reply = reply.into_inner();
     assert_eq!((reply.active_id, reply.answered_by, reply.members.len()), (101, 102, 2));
 
-    // The standby has registered with the active controller.
+    // Check that the standby (102) registers with the active controller, by watching the metadata
+    // from another broker.
     let mut watcher = active.broker(2).await;
     watcher.try_register().await.unwrap();
     watcher.watch().await;
@@ -237,14 +239,15 @@ async fn a_commit_whose_outcome_is_unknown_is_looked_up() {
 async fn a_full_queue_rejects_requests() {
     let (ensemble, controller, mut broker) = serving().await;
 
-    // On a slow machine, the calls delay HTTP/2 pings past their timeout. So stop the clock: a
-    // paused one does not advance while a blocking task runs.
+    // Pause tokio's clock, because on a slow machine this test's many calls would delay HTTP/2
+    // pings past their timeout. The blocking task keeps the paused clock from auto-advancing.
     let (_until_the_end, ended) = std::sync::mpsc::channel::<()>();
     tokio::task::spawn_blocking(move || ended.recv());
     tokio::time::pause();
 
     let held = ensemble.store.hold().await;
-    // One request is in flight, 512 are queued, and a connection carries 256 calls at once.
+    // Send 800 requests, more than the controller can hold (1 in flight and 512 queued). Use 4
+    // connections, because each allows only 256 concurrent calls.
     let mut calls = tokio::task::JoinSet::new();
     for connection in 0..4 {
         let client = controller.client(Credentials::none()).await;
@@ -273,7 +276,8 @@ async fn a_full_queue_rejects_requests() {
     assert!(broker.submit(create_topic("last", vec![1])).await.is_ok());
 }
 
-/// An idle connection uses a slot that a cluster member may need.
+/// The controller must close idle connections, because they count against the connection limit and
+/// could lock out cluster members.
 #[tokio::test(start_paused = true)]
 async fn a_connection_without_calls_is_closed() {
     let ensemble = Ensemble::new();
@@ -302,8 +306,8 @@ async fn a_heartbeat_does_not_wait_behind_commands() {
     let topics: Vec<_> = (0..BATCH_COMMANDS_MAX)
         .map(|index| create_topic(&format!("topic-{index}"), vec![1]))
         .collect();
-    // Calls on one connection start in order, so a response to this one shows that the earlier
-    // calls have arrived.
+    // Use DescribeQuorum as a barrier. Calls on one connection start in order, so its response
+    // shows that the earlier calls have reached the controller.
     let ask = |mut client: ControllerClient| async move {
         client.describe_quorum(DescribeQuorumRequest::default()).await.unwrap();
     };
@@ -347,7 +351,7 @@ async fn a_silent_broker_is_fenced_when_its_session_ends() {
     broker.until(|image| !image.brokers[&1].fenced).await;
     // The broker keeps its stream open, but stops sending heartbeats.
     broker.until(|image| image.brokers[&1].fenced).await;
-    // The same incarnation resumes sending heartbeats.
+    // Resume heartbeats from the same broker process, which must get the broker unfenced.
     broker.beat(false, false).await;
     broker.until(|image| !image.brokers[&1].fenced).await;
 }
@@ -370,7 +374,8 @@ async fn a_broker_that_only_lost_its_connection_is_not_fenced() {
     let (_ensemble, _controller, mut broker) = serving().await;
     broker.reached_by(1).await;
     broker.disconnect();
-    // The probe connects, and has finished once it closes the connection.
+    // Accept the connection of the controller's liveness probe, and wait until the controller
+    // closes it.
     let (mut probe, _) = broker.listener.as_ref().unwrap().accept().await.unwrap();
     assert_eq!(probe.read(&mut [0]).await.unwrap(), 0);
     assert!(!broker.beat(false, false).await.fenced);
@@ -392,8 +397,9 @@ async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
         // Wait until the controller has started probing the disconnected broker's port.
         broker.reached_by(1).await;
     }
-    // Reconnecting cancels this broker's probe. The only later event is the result of the other
-    // broker's probe, which must still be handled.
+    // Reconnect one broker, which cancels the controller's liveness probe of it. Then kill the
+    // other broker. Its probe result must be handled even though no further event wakes the
+    // controller.
     returning.watch().await;
     drop(dying);
     returning.until(|image| image.brokers[&1].fenced).await;
@@ -462,7 +468,8 @@ async fn a_leaving_broker_hands_over_its_partitions_first() {
     assert!(!reply.may_shutdown && !reply.fenced);
     staying.until(|image| partition(image) == Some(Some(2))).await;
     assert!(staying.image.brokers[&1].in_controlled_shutdown);
-    // The shutdown waits until the other broker reports that it has applied the change.
+    // The controlled shutdown is not permitted until the other broker reports that it has applied
+    // the leadership change.
     assert!(!leaving.beat(false, true).await.may_shutdown);
     staying.beat(false, false).await;
     let reply = leaving.beat(false, true).await;

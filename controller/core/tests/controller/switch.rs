@@ -55,8 +55,8 @@ fn initial_store() -> Store {
 }
 
 impl World {
-    /// Waits until a controller has looked up its peers once, then adds the controllers of `others`
-    /// to the peers that later lookups find.
+    /// Makes the controllers of `others` discoverable as peers. First waits until a controller has
+    /// done one peer lookup without them.
     async fn reach(&self, others: &Self) {
         self.peer_lookups.subscribe().wait_for(|peer_lookups| *peer_lookups > 0).await.unwrap();
         let others = others.endpoints.lock().unwrap().clone();
@@ -275,13 +275,14 @@ async fn a_cluster_moves_from_store_to_store_and_back() {
     broker.serve().await;
     broker.submit(create_topic("before", vec![1])).await.unwrap();
 
-    // A standby controller leads the target store.
+    // Switch to ZooKeeper mode, and elect the standby (102) as leader of the target store, so that
+    // the active controller changes with the switch.
     change(&mut first, "zookeeper").await;
     let target = world.newest(2).await;
     target.elect(102);
     until(&mut second, |reply, hint| reply.active && hint.generation == 2).await;
     until(&mut first, |reply, hint| !reply.active && hint.generation == 2).await;
-    // The previously active controller ends the broker's stream.
+    // Drain the broker's metadata stream, which the previously active controller must close.
     while broker.update().await.is_some() {}
 
     broker.client = second.clone();
@@ -292,7 +293,8 @@ async fn a_cluster_moves_from_store_to_store_and_back() {
     broker.submit(create_topic("between", vec![1])).await.unwrap();
     broker.until(|image| image.topics.contains_key("between")).await;
 
-    // Switch back, this time with the same controller leading both stores.
+    // Switch back to raft mode. This time one controller leads both the source and the target
+    // store.
     change(&mut second, "raft").await;
     let target = world.newest(4).await;
     target.elect(102);
@@ -379,7 +381,8 @@ async fn a_switch_can_be_aborted_before_it_commits() {
     home.elect(101);
     until(&mut only, |reply, _| reply.active).await;
     change(&mut only, "zookeeper").await;
-    // The target has no leader, so copying does not start.
+    // Wait until the controller has recorded the switch. No leader is elected in the target store,
+    // so the metadata is not copied.
     until(&mut only, |_, hint| hint.target.is_some()).await;
     change(&mut only, "").await;
     until(&mut only, |reply, hint| reply.active && hint.target.is_none()).await;
@@ -414,7 +417,8 @@ async fn a_controller_that_was_left_behind_finds_the_others() {
     world.newest(1).await.elect(101);
     until(&mut first, |reply, hint| reply.active && hint.generation == 2).await;
 
-    // Controller 102 is active in an old store that no other controller uses any more.
+    // Start controller 102 in isolation, as the active controller of a metadata store that the
+    // cluster has switched away from.
     let left = Arc::new(World::default());
     left.store(&initial_store(), FIRST_GENERATION).elect(102);
     let mut alone = left.start(102, &mut running).await;
@@ -448,7 +452,8 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
     let mut notified = world.start(101, &mut running).await;
     let lost = world.store(&initial_store(), FIRST_GENERATION);
-    // The lost metadata store comes back online just as the operator's recovery abandons it.
+    // Simulate a lost metadata store that comes back online and elects a leader just before a
+    // recovery abandons it.
     lost.elect(101);
     until(&mut notified, |reply, _| reply.active).await;
     let request = GiveUpStoresRequest { cluster_id: CLUSTER.into(), before_generation: 3 };
@@ -547,8 +552,8 @@ async fn a_target_that_another_cluster_took_after_the_plan_is_not_written() {
     until(&mut only, decided).await;
     assert!(target.load().await.unwrap() == before, "the target was overwritten");
 
-    // After a restart, the controller must not open the other cluster's store, and must reject a
-    // new request to switch to it.
+    // Restart the controller. It must not open the target store, which belongs to another cluster,
+    // and must reject a new request to switch to that store.
     running.shutdown().await;
     home.elect(101);
     let mut only = world.start(101, &mut running).await;

@@ -53,7 +53,8 @@ async fn a_new_controller_sends_a_broker_only_what_it_missed() {
     assert!(broker.image.topics.contains_key("missed"));
 }
 
-/// One controller is partitioned from all brokers, while all other links work.
+/// An active controller that no broker can reach must hand leadership to another controller, even
+/// though it can still reach the quorum.
 #[tokio::test]
 async fn a_controller_partitioned_from_all_brokers_transfers_leadership() {
     let ensemble = Ensemble {

@@ -172,7 +172,8 @@ fn an_offset_of_the_store_before_a_switch_is_another_state() {
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
     broker.update().unwrap();
-    // The new store has its own offsets, and holds more metadata at the same offset.
+    // Simulate a mode switch. The new metadata store numbers its offsets independently, so the same
+    // offset refers to a different image than in the old store.
     let next = ControllerEpoch { generation: 2, term: 1 };
     topic("second", 1).iter().for_each(|record| source.image.apply(record));
     source.publish(next, None);
@@ -183,7 +184,8 @@ fn an_offset_of_the_store_before_a_switch_is_another_state() {
     source.offset += 1;
     source.publish(next, Some(Change { after: 1, records }));
 
-    // The delta cached for the first broker must not be sent to the second.
+    // Two brokers are at the same offset of different metadata stores. Each must get its own delta,
+    // not the one that was cached for the other.
     let mut again = Broker { image: broker.image, ..source.stream(Some((EPOCH, 1))) };
     for broker in [&mut again, &mut other] {
         assert!(!broker.update().unwrap().full);
@@ -221,7 +223,8 @@ fn a_connection_counts_its_streams_and_remembers_that_it_broke() {
     assert!(changes.has_changed().unwrap());
     assert_eq!(connections.streams(1, 10), Some(0));
 
-    // Dropping the guard of an earlier registration does not affect the new one's stream count.
+    // Closing a stream from an older broker epoch must not change the stream count of the current
+    // broker epoch.
     let old = connections.open(2, 20);
     let new = connections.open(2, 21);
     drop(old);

@@ -155,8 +155,8 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     }
     for command in &mut commands {
         eprintln!("janus-server: {command:?}");
-        // Set the environment only after logging the command, which would otherwise print
-        // passwords.
+        // Set the environment only after logging the command, because the logged command would
+        // otherwise include variables that contain passwords.
         for (name, _) in config::environment() {
             command.env_remove(name);
         }

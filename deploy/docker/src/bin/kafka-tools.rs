@@ -83,7 +83,8 @@ fn main() -> ExitCode {
         first.clone_from(&tool);
     }
     if tool == "kafka-storage" && arguments.get(1).is_some_and(|it| it == "format") {
-        // Delegate to `janus-server`, which alone knows the layout of the volume.
+        // Delegate formatting to `janus-server`, which implements the directory layout of the data
+        // volume.
         let error = Command::new("janus-server").args(&arguments[1..]).exec();
         eprintln!("{tool}: cannot start janus-server: {error}");
         return ExitCode::FAILURE;
@@ -152,7 +153,8 @@ fn document(arguments: &[String]) -> Result<Value> {
     serde_json::from_slice(&output.stdout).context("cannot parse the output of janus")
 }
 
-/// Forwards the consumer's output until none arrives for `idle`, then stops it gracefully.
+/// Forwards the output of the `janus` consumer process. Stops the process gracefully once it has
+/// printed nothing for the duration `idle`.
 fn until_idle(mut janus: Command, idle: Duration) -> Result<()> {
     let mut janus = janus.stdout(Stdio::piped()).spawn().context("cannot start janus")?;
     let mut records = janus.stdout.take().context("cannot read the output of janus")?;

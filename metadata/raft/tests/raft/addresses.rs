@@ -13,7 +13,8 @@ fn endpoints(cluster: &Cluster) -> BTreeMap<i32, String> {
     IDS.map(|id| (id, cluster.endpoint(id))).into()
 }
 
-/// Waits until all controllers have stored the current addresses and applied the `orders` record.
+/// Waits until every controller's raft membership has the current addresses, and it has applied the
+/// test record named `orders`.
 async fn settled(cluster: &Cluster) {
     for store in IDS.map(|id| cluster.store(id)) {
         let stored = || store.describe().members.into_iter().map(|it| (it.id, it.endpoint));

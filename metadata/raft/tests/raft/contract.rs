@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use metadata::contract::{Contenders, contract};
 use metadata::{ControllerId, MetadataStore};
 
-/// A quorum that deposes its leaders by leadership transfers and by restarts, in rotation.
+/// The raft quorum under test. It forces a new leader by a leadership transfer, or every third time
+/// by restarting the leader.
 struct Quorum {
     cluster: Cluster,
     deposed: usize,
@@ -29,8 +30,8 @@ impl Contenders for Quorum {
             self.cluster.start(leader).await;
         } else {
             let successor = leader % 3 + 1;
-            // A successor that was just restarted may decline. Restart the leader to force an
-            // election.
+            // If the leadership transfer fails, restart the leader to force an election. The
+            // transfer can fail if the successor has just restarted.
             if let Err(error) =
                 self.cluster.store(leader).transfer_leadership(Some(successor)).await
             {

@@ -1,5 +1,5 @@
-//! However its files are corrupted, a store either opens with every acknowledged commit or fails to
-//! open.
+//! Tests that a raft store with corrupted files either opens with every acknowledged commit, or
+//! fails to open.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,8 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 const CHECKPOINT: &str = "metadata.checkpoint";
 
-/// The files of a store after some runs. Each restart moves the write-ahead log into table files.
+/// Opens a store, commits to it and closes it `runs` times. Returns its files and its final image.
+/// Each reopening makes RocksDB move the write-ahead log into table files.
 async fn written(runs: usize, snapshot_after_entries: u64) -> (Files, ClusterImage) {
     let root = tempfile::tempdir().unwrap();
     let mut image = ClusterImage::default();
@@ -74,8 +75,9 @@ fn wal(files: &mut Files) -> &mut Vec<u8> {
     files.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|it| it == "log")).unwrap().1
 }
 
-/// Reopens the store after each of these faults in each of its files: deletion, and a bit flip,
-/// truncation or zeroed tail at up to `places` evenly spaced offsets.
+/// Corrupts each of the store's files in turn, and reopens the store after each fault. A file is
+/// deleted, or gets a bit flip, a truncation or a zeroed tail at up to `places` evenly spaced
+/// offsets.
 async fn sweep(places: usize) {
     for snapshot_after_entries in [1000, 7] {
         let (files, image) = written(2, snapshot_after_entries).await;
@@ -155,8 +157,9 @@ async fn a_torn_write_after_the_last_sync_is_dropped() {
     }
 }
 
-/// The checkpoint file, which records the raft log's last sync, may lag behind the log after a
-/// power failure or after running an older release. A log that lags behind it has lost data.
+/// The checkpoint file records the raft log's last sync. An outdated checkpoint is valid, and
+/// occurs after a power failure or after running an older release. A raft log that is behind its
+/// checkpoint has lost data, and must be rejected.
 #[tokio::test]
 async fn a_stale_checkpoint_is_accepted_and_a_stale_log_is_not() {
     let (older, _) = written(1, 1000).await;

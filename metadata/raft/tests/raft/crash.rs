@@ -69,7 +69,8 @@ async fn acknowledged_commits_survive_a_kill() {
         let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
         let mut commits = 0;
         for line in lines {
-            // Match anywhere in the line: the test harness prefixes the first with the test's name.
+            // Match anywhere in the line, because the test harness prefixes the child's first
+            // output line with the test name.
             if let Some((_, term)) = line.split_once("epoch ") {
                 terms.push(term.parse::<u64>().unwrap());
             }

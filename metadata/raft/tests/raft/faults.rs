@@ -15,8 +15,8 @@ use metadata_raft::memory::MemoryDisk;
 use metadata_raft::{OpenError, QuorumError};
 use tokio_stream::wrappers::TcpListenerStream;
 
-/// Shortens the election timeout for tests that wait for it. A machine that stalls for longer
-/// causes a spurious election.
+/// Shortens the election timeout, for tests that must wait for it to expire. The cost is a spurious
+/// election if the test machine stalls for longer than that.
 fn quick(config: &mut metadata_raft::RaftConfig) {
     config.election_timeout_ms = 3000;
 }
@@ -174,7 +174,8 @@ async fn a_lagging_controller_is_sent_a_snapshot() {
     cluster.start(lagging).await;
     assert!(value(&cluster.store(lagging).image().1, "first").is_some());
 
-    // A corrupt snapshot whose entries are no longer in the log must fail the start.
+    // Truncate the snapshot file. The controller must then fail to start, because its log no longer
+    // has the entries that the snapshot covers.
     cluster.kill(lagging);
     for entry in std::fs::read_dir(&cluster.configs[&lagging].directory).unwrap() {
         let path = entry.unwrap().path();
@@ -200,7 +201,8 @@ async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
     cluster.wipe(wiped);
     cluster.start(wiped).await;
 
-    // The leader and the wiped controller do not form a majority.
+    // Kill the third voter. Commits must then fail, because the wiped controller must not count
+    // toward a majority.
     cluster.kill(other);
     let rejected = cluster.store(leader).commit(epoch, &[record("orders", "lost?")]).await;
     assert!(matches!(rejected, Err(CommitError::Unavailable(_))), "{rejected:?}");
@@ -230,7 +232,8 @@ async fn wiped_controllers_do_not_bootstrap_a_second_quorum() {
     let offset = cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
     applied(cluster.store(3), |image| value(image, "orders").is_some()).await;
     [1, 2, 3].into_iter().for_each(|id| cluster.kill(id));
-    // Wipe a majority while the only controller with data is unreachable.
+    // Wipe two of the three controllers while controller 3, which still has its data, is down. They
+    // must not bootstrap a new quorum.
     for id in [1, 2] {
         cluster.wipe(id);
         cluster.start(id).await;
@@ -411,7 +414,8 @@ async fn a_first_snapshot_that_fails_is_retried_later() {
 async fn a_name_that_led_to_the_wrong_controller_is_resolved_again() {
     let mut cluster = Cluster::new([1, 2], quick);
     cluster.wire().await;
-    // Round 0 tests the bootstrap, and round 1 an election after a restart.
+    // Run twice: the first iteration tests the quorum's bootstrap, and the second tests an election
+    // after a restart.
     for round in 0..2 {
         let before = cluster.wire_between(1, 2).connections();
         let reverse = cluster.wire_between(2, 1).connections();

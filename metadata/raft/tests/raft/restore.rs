@@ -27,7 +27,8 @@ async fn a_voter_that_knows_another_leader_of_the_term_follows_again() {
     let mut cluster = Cluster::started([1, 2, 3], |_| {}).await;
     let (newest, epoch) = cluster.leader().await;
     let (first, second) = (newest % 3 + 1, (newest + 1) % 3 + 1);
-    // The backup of `second` has the longer log, so it wins the election after the restore.
+    // Back up two followers, with one more commit before each backup. The backup of `second`
+    // therefore has the longer log, and wins the election after the restore.
     for id in [first, second] {
         cluster.store(newest).commit(epoch, &[record("orders", id)]).await.unwrap();
         applied(cluster.store(id), |image| value(image, "orders") == Some(id.to_string())).await;
@@ -61,7 +62,8 @@ async fn commit_values(cluster: &Cluster, name: &str, count: u32) {
     }
 }
 
-/// Two restored voters elect a leader, and then the third returns with a longer committed log.
+/// Runs a scenario in which two voters are restored from backups and elect a leader. The third
+/// voter then rejoins with a longer committed log.
 async fn return_to_a_restored_majority(snapshot_after_entries: u64) {
     let mut cluster =
         Cluster::started([1, 2, 3], |it| it.snapshot_after_entries = snapshot_after_entries).await;

@@ -11,7 +11,8 @@ async fn only_the_dead_voter_of_three_can_be_removed() {
     let (leader, epoch) = cluster.leader().await;
     let (dead, follower) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    // Stop a voter just before the removals, so that its last acknowledgement is still recent.
+    // Stop a voter just before trying to remove the others. Its last acknowledgement is still
+    // recent, but must not count as proof that it is running.
     cluster.stop(dead).await;
     let store = cluster.store(leader);
     for id in [follower, leader] {

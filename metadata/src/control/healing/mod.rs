@@ -1,8 +1,9 @@
-//! Healing: decides when to move the replicas of a broker that stays down, and to which brokers.
+//! Automatic replacement of lost replicas (healing): decides when to move the replicas of a broker
+//! that stays down, and to which brokers.
 //!
 //! The moves are ordinary reassignments, so they survive a controller failover, and remove a
-//! replica only once its replacement is in sync. Nothing else is persisted: a new active controller
-//! waits the whole `janus.healing.delay.ms` again.
+//! replica only once its replacement is in sync. Nothing else is persisted, so a new active
+//! controller waits the whole `janus.healing.delay.ms` again.
 
 mod moves;
 mod status;
@@ -67,10 +68,11 @@ pub struct UsageRequest {
 /// A broker's response to a [`UsageRequest`].
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
-    /// The space for new replicas, whichever log directory they get. `None` if the broker is full.
+    /// The disk space, in bytes, that new replicas can use on this broker, regardless of which log
+    /// directory they are placed in. `None` if the broker is full.
     pub spare_bytes: Option<u64>,
-    /// The sizes of the partitions that this broker shares with the lost one, by topic id and
-    /// index.
+    /// The size in bytes of each partition that has replicas on both this broker and the lost
+    /// broker, keyed by topic id and partition index.
     pub sizes: BTreeMap<(Uuid, i32), u64>,
 }
 
@@ -80,8 +82,8 @@ pub struct Healer {
     /// The metadata image and the brokers that were down at the previous call of `step`, kept to
     /// detect servers that started or stopped since.
     seen: (ClusterImage, Vec<BrokerId>),
-    /// When the wait before moving replicas began. It restarts whenever a server starts, stops or
-    /// fails, and during maintenance.
+    /// When the delay before moving a lost broker's replicas began. The delay restarts whenever a
+    /// server starts, stops or fails, and while the cluster is in maintenance.
     quiet_since: Duration,
     request: Option<UsageRequest>,
     usage: BTreeMap<BrokerId, Usage>,

@@ -7,8 +7,8 @@ use planner::Brokers;
 use super::{Obstacle, Usage};
 use crate::{BrokerId, ClusterImage, Command, Partition};
 
-/// The maximum number of reassignments in one round. The next round starts when they are complete,
-/// with new reports of disk usage.
+/// The maximum number of reassignments away from a lost broker that are started at once. More are
+/// planned when these complete, using new disk usage reports.
 const MOVES_MAX: usize = 1_000;
 
 struct Candidate {
@@ -26,8 +26,8 @@ pub(super) fn plan(
     let (brokers, mut candidates) = (crate::control::placement::brokers(image), Vec::new());
     for &id in image.brokers.keys().filter(|id| image.is_active(**id)) {
         let spare_bytes = usage.get(&id).ok_or(Obstacle::NoUsage(id))?.spare_bytes;
-        // Wait for other reassignments to this broker, because the space they still need is
-        // unknown.
+        // Do not plan any moves while another reassignment is copying data to this broker, because
+        // the disk space that it still needs is unknown.
         if let Some(other) = image.partitions_on(id).find(|it| {
             it.adding_replicas.contains(&id) && !it.isr.contains(&id) && it.leader.is_some()
         }) {

@@ -50,7 +50,8 @@ pub enum Obstacle {
 }
 
 impl Status {
-    /// Every status except [`Self::Off`] is displayed with this prefix.
+    /// The prefix of the displayed status of healing (moving replicas off a lost broker). Every
+    /// status except [`Self::Off`] has it.
     pub const PREFIX: &str = "healing ";
 }
 

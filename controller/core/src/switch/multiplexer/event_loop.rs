@@ -1,7 +1,9 @@
-//! Opens and closes stores as the metadata moves, publishes their leadership and leases, and runs
-//! the copy task while this controller leads the target of a switch.
+//! The event loop that opens and closes metadata stores during mode switches and recoveries, and
+//! publishes their leadership and broker leases. It also runs the metadata copy task while this
+//! controller leads the target store of a switch.
 //!
-//! At most one step of I/O runs at a time. It changes no state itself: its completion is an event.
+//! At most one I/O operation runs at a time. The operation does not modify the loop's state: its
+//! result is handled as an event.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -41,9 +43,10 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 enum Event {
     Home(Change),
     TargetChanged,
-    /// A metadata recovery has chosen other stores.
+    /// A metadata recovery has asked this controller to use different metadata stores.
     MoveRequested,
-    /// The peers were asked which store holds the metadata. Contains a newer location, if any.
+    /// The other controllers have responded to the query for the current metadata store. Contains
+    /// the store that they reported, if it is newer than this controller's.
     PeersAnswered(Option<Hint>),
     StepEnded(Result<Completed, StoreError>),
     RetryDue,
@@ -75,7 +78,7 @@ struct Running<'a> {
     is_read_only: bool,
 }
 
-/// An open store and the subscriptions to it.
+/// An open metadata store, with the watch channels that report its changes.
 struct Watched {
     opened: Arc<Opened>,
     leadership: watch::Receiver<Leadership>,
@@ -122,7 +125,8 @@ pub(super) struct EventLoop<'a> {
     target: Option<Watched>,
     copying: Copying,
     requested_hint: watch::Receiver<Option<Hint>>,
-    /// The last newer metadata location that a peer reported, kept in case persisting it fails.
+    /// The most recent report from another controller that the metadata has moved to a newer store.
+    /// It is kept here in case writing it to disk fails.
     peer_hint: Option<Hint>,
     /// The on-disk record of which metadata stores to open, or `None` if writing it failed.
     persisted: Option<Hint>,
@@ -132,8 +136,9 @@ pub(super) struct EventLoop<'a> {
     is_goal_outdated: bool,
     running: Option<Running<'a>>,
     retry_at: Option<Instant>,
-    /// The pending query of the peers for the metadata's location. It is kept across events, or
-    /// frequent events in an obsolete store would keep restarting it.
+    /// The pending query that asks the other controllers which store holds the metadata. It is kept
+    /// across loop iterations, because frequent events from an obsolete store would otherwise keep
+    /// restarting it.
     search: BoxFuture<'a, Option<Hint>>,
 }
 
@@ -314,8 +319,8 @@ impl<'a> EventLoop<'a> {
             }
             Step::ReplaceHome => self.perform(async move {
                 log_move(&goal);
-                // Close the old store first, so that its session ends before the new store starts
-                // one.
+                // Close the old metadata store before opening the new one, so that their sessions
+                // do not overlap.
                 home.close().await;
                 let quorum = stores.open(&goal.home_to_open(), goal.generation).await?;
                 Ok(Completed::HomeOpened(Opened::new(goal.home, goal.generation, quorum)))
@@ -390,8 +395,8 @@ impl<'a> EventLoop<'a> {
         });
     }
 
-    /// Schedules the next query of the peers for the metadata's location: after `backoff` plus,
-    /// except at startup, the regular interval.
+    /// Schedules the next query that asks the other controllers which store holds the metadata. The
+    /// delay is `backoff` plus the regular query interval. At startup it is only `backoff`.
     fn schedule_search(&mut self, backoff: Duration) {
         let Self { shared, peers, publication, .. } = *self;
         let Some(stores) = &shared.stores else { return };

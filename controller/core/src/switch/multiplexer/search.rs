@@ -9,8 +9,9 @@ use tokio::task::JoinSet;
 use crate::peers::Peers;
 use crate::switch::copy::fetch_hint;
 
-/// Asks the `configured` endpoints and the voters of the known stores where the metadata is.
-/// Returns the first response with a newer generation than `known`, or with a newly lost store.
+/// Asks the other controllers (the `configured` endpoints and the known raft voters) which store
+/// holds the metadata. Returns the first response that names a newer store than `known` does, or
+/// that marks more stores as abandoned by a recovery.
 pub(super) async fn find_newer_hint(
     me: ControllerId,
     peers: &Peers,

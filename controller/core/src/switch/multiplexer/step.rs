@@ -5,11 +5,12 @@ use metadata::switch::Hint;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Starts using the target store of a mode switch as the current metadata store. This precedes
-    /// `Persist`, so that a slow or full disk does not prolong the pause in metadata changes.
+    /// Makes the target store of a mode switch the current metadata store. This step runs before
+    /// the `Persist` step writes to disk, so that a slow or full disk does not prolong the pause in
+    /// metadata changes.
     PromoteTarget,
-    /// Saves the metadata's location to disk before its stores are opened, so that they are found
-    /// after a crash.
+    /// Writes to disk which stores hold the metadata. This happens before they are opened, so that
+    /// the controller finds them after a crash.
     Persist,
     CloseTarget,
     /// Closes the serving store, and opens the one that now holds the metadata.

@@ -103,14 +103,14 @@ impl MetadataStore for GatedStore {
     }
 }
 
-/// What all controllers of a test share.
+/// The state that all controllers of a test share, such as the in-memory metadata store.
 pub struct Ensemble {
     pub store: Arc<GatedStore>,
     pub endpoints: Arc<Mutex<BTreeMap<ControllerId, String>>>,
     pub secret: Option<Secret>,
     pub session_timeout: Duration,
     pub fence_on_process_death: bool,
-    /// The highest `janus.version` that the controllers started from now on support.
+    /// The highest `janus.version` feature level that newly started test controllers support.
     pub max_level: Level,
     /// An injected raft log conflict. Controllers started after it is set report it.
     pub divergence: Option<Conflict>,
@@ -359,7 +359,8 @@ impl TestBroker {
         self.stream = Some(self.client.watch(request).await.unwrap().into_inner());
     }
 
-    /// Waits until this many controllers have connected to the port and closed the connection.
+    /// Waits until this many controllers have probed this broker's port, by connecting and then
+    /// disconnecting.
     pub async fn reached_by(&self, controllers: usize) {
         for _ in 0..controllers {
             let accepted =

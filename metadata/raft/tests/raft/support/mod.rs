@@ -36,7 +36,8 @@ pub(crate) struct Cluster {
     listeners: BTreeMap<i32, TcpListener>,
     pub(crate) ports: BTreeMap<i32, u16>,
     directories: TempDir,
-    /// The proxies by (from, to). Empty unless [`Cluster::wire`] was called.
+    /// The TCP proxies between controllers, keyed by (source id, destination id). Empty unless
+    /// [`Cluster::wire`] was called.
     wires: BTreeMap<(i32, i32), Wire>,
     /// The disks of the controllers whose log is in memory.
     pub(crate) disks: BTreeMap<i32, MemoryDisk>,
@@ -128,7 +129,8 @@ impl Cluster {
             directory: self.directories.path().join(id.to_string()),
             directory_id: Uuid::new_v4(),
             initial_controllers: voters,
-            // Long enough that a slow machine does not cause an election.
+            // Use a long election timeout, so that a slow test machine does not cause a spurious
+            // election.
             election_timeout_ms: 5000,
             heartbeat_interval_ms: 150,
             snapshot_after_entries: 10_000,
@@ -180,8 +182,8 @@ impl Cluster {
                     None => RaftStore::open(config.clone()).await,
                 };
                 match opened {
-                    // The tasks of a killed controller release its directory lock with a short
-                    // delay.
+                    // Retry while the directory is locked, because a killed controller's tasks take
+                    // a moment to release the lock.
                     Err(OpenError::Locked(_)) if Instant::now() < deadline => {
                         tokio::time::sleep(Duration::from_millis(5)).await;
                     }
@@ -229,7 +231,8 @@ impl Cluster {
         &self.nodes[&id].store
     }
 
-    /// Keeps the threads of a controller's process busy. Returns when they are free again.
+    /// Blocks a controller's runtime for `time`, to simulate CPU-heavy work. Returns when the time
+    /// has passed.
     pub(crate) async fn compute(&self, id: i32, time: Duration) {
         let runtime = self.nodes[&id].runtime.as_ref().expect("it runs");
         runtime.spawn(async move { std::thread::sleep(time) }).await.unwrap();
