@@ -18,8 +18,9 @@ pub(crate) type Line = (Source, events::Event);
 
 #[derive(Debug, Default)]
 pub(crate) struct Recorded {
-    /// The read position in each controller's events, most recent first. A controller that becomes
-    /// active again would otherwise return events that were already read.
+    /// How far the console has read each controller's recorded events, most recently read
+    /// controller first. Kept per controller, so that no event is read twice when a former active
+    /// controller becomes active again.
     cursors: VecDeque<Cursor>,
     failures: BTreeMap<i32, BrokerFailure>,
     shutting_down: BTreeSet<i32>,

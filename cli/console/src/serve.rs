@@ -44,7 +44,7 @@ const GRACE_PERIOD: Duration = Duration::from_millis(20);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The timeout of one query from the page.
+/// The timeout for handling one request from the console's web page.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many JSON lines a record stream buffers. Small, so that a slow browser applies backpressure.
 const LINES_MAX: usize = 4;
@@ -152,7 +152,7 @@ fn name_of(ip: IpAddr) -> String {
 struct Site {
     observer: Arc<Observer>,
     guard: Guard,
-    /// Whether visitors may change anything.
+    /// Whether the console's users may modify the cluster.
     changes: bool,
 }
 
@@ -218,7 +218,8 @@ async fn guard(State(site): State<Arc<Site>>, request: Request, next: Next) -> R
     };
     let mut response = match (site.guard.check(visitor), given) {
         (Ok(()), None) => next.run(request).await,
-        // Move the token from the URL into a cookie.
+        // Move the access token from the URL into a cookie, and redirect to the URL without the
+        // token.
         (Ok(()), Some(token)) => {
             let cookie = format!("{COOKIE_NAME}={token}; HttpOnly; SameSite=Lax; Path=/");
             (StatusCode::SEE_OTHER, [(SET_COOKIE, cookie), (LOCATION, "/".into())]).into_response()

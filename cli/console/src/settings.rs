@@ -1,11 +1,11 @@
-//! The configuration of a topic or broker as the page shows it, without secrets.
+//! The configuration of a topic or broker as the web console shows it, without secrets.
 
 use kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use serde::Serialize;
 
-/// The DescribeConfigs source DEFAULT_CONFIG.
+/// The `config_source` value in a DescribeConfigs response that means DEFAULT_CONFIG.
 const SOURCE_DEFAULT: i8 = 5;
-/// The DescribeConfigs config type PASSWORD.
+/// The `config_type` value in a DescribeConfigs response that means PASSWORD.
 const TYPE_PASSWORD: i8 = 9;
 /// Configs with these name suffixes are hidden, because other Kafka-compatible brokers may not mark
 /// their secrets as sensitive.

@@ -22,12 +22,12 @@ pub struct Screen {
     pub columns: usize,
     /// The terminal height. Further lines are omitted.
     pub rows: usize,
-    /// Whether anything may be bold or coloured.
+    /// Whether the output may use ANSI bold and colour codes.
     pub color: bool,
 }
 
 impl Screen {
-    /// Renders a view as lines of text.
+    /// Renders a cluster snapshot as lines of text.
     pub fn draw(&self, view: &View) -> String {
         let mut lines = Vec::new();
         for headline in &view.headlines {
@@ -156,7 +156,8 @@ fn topic_line(topic: &TopicRow, width: usize) -> String {
     )
 }
 
-/// A sparkline of the latest values. Each column is the maximum of its bucket.
+/// Draws the latest `values` as a sparkline that is `columns` wide. Each column shows the maximum
+/// of several consecutive values.
 fn bars(values: &[u32], columns: usize) -> String {
     let share = crate::flow::STEPS_MAX / columns;
     let top = values.iter().copied().max().unwrap_or(0).max(1);

@@ -35,7 +35,7 @@ pub struct View {
     /// Whether a health check has ended, with a status or with an error.
     #[serde(skip)]
     pub is_checked: bool,
-    /// Whether no broker responds.
+    /// True if none of the brokers responds to the console's requests.
     pub silent: bool,
     /// The metadata mode and the active controller.
     pub coordination: ControllerState,
@@ -45,13 +45,13 @@ pub struct View {
     pub partitions: usize,
     /// Partitions without a leader.
     pub offline: usize,
-    /// Under-replicated partitions.
+    /// The number of under-replicated partitions.
     pub short: usize,
     /// The steps of the latest broker failover. Empty if there was none recently.
     pub failover: Vec<Step>,
     /// Produce and consume rates, in records per second.
     pub rates: Series,
-    /// The total log growth of all brokers.
+    /// The combined growth rate of all brokers' logs, in bytes per second.
     pub bytes_per_s: u64,
     /// The replica assignment and the state of each replica.
     pub map: Map,
@@ -110,8 +110,8 @@ pub struct Map {
     /// Broker IDs. Character `i` of each partition's string in `topics` is the state of its replica
     /// on `brokers[i]`.
     pub brokers: Vec<i32>,
-    /// Each topic's name, with one string per partition. Each letter is a replica's state; see
-    /// [`Map`].
+    /// Each topic's name, with one string per partition. A string has one letter per broker, which
+    /// encodes the state of that broker's replica; see [`Map`].
     pub topics: Vec<(Arc<str>, Vec<String>)>,
     /// The number of partitions omitted because of the display limits.
     pub left_out: usize,
@@ -125,7 +125,7 @@ pub struct TopicRow {
     pub partitions: usize,
     /// Partitions without a leader.
     pub offline: usize,
-    /// Under-replicated partitions.
+    /// The number of the topic's partitions that are under-replicated.
     pub short: usize,
     /// The produce rate, in records per second.
     pub rate: u32,
@@ -141,7 +141,8 @@ pub struct GroupRow {
     pub name: String,
     /// The group state, such as `Stable` or `Empty`.
     pub state: String,
-    /// The records between the committed offsets and the end offsets.
+    /// The group's lag on this topic: the number of records between its committed offsets and the
+    /// end offsets.
     pub lag: i64,
     /// The lag growth in records per second. `None` until there are enough samples.
     pub growth: Option<i32>,
@@ -262,7 +263,7 @@ impl Watch {
         Map { brokers: ids, topics, left_out }
     }
 
-    /// The replica state letters of one partition; see [`Map`].
+    /// Encodes the states of one partition's replicas as one letter per broker; see [`Map`].
     pub(crate) fn letters_of(
         &self,
         topic: &Arc<str>,

@@ -1,5 +1,5 @@
-//! The console's model of a cluster and its recent events. It is fed observations and reads no
-//! clock.
+//! The console's model of a cluster and its recent events. The model is updated from polling
+//! results, and takes the current time as an argument instead of reading a clock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,22 +18,21 @@ use crate::recorded::Recorded;
 
 /// How long an outage stays visible after it has ended.
 const REMEMBERED_MS: u64 = 60_000;
-/// If a broker lost a partition's leadership within this time before it went down, the partition
-/// counts towards that outage. The metadata may show new leaders before the broker's port refuses
-/// connections.
+/// How long before a broker goes down a leader change away from it still counts as part of its
+/// outage. The metadata may show the new leaders before the broker's port refuses connections.
 const SAME_REASON_MS: u64 = 10_000;
 
 /// Partition end offsets by topic.
 pub(crate) type Ends = BTreeMap<Arc<str>, Vec<(i32, i64)>>;
 
-/// The result of one poll or probe.
+/// The result of one request or connection probe by which the console monitors the cluster.
 #[derive(Debug)]
 pub(crate) enum Observation {
     /// New cluster metadata.
     Layout(Layout),
     /// No broker responds. Contains the error.
     Silence(String),
-    /// The process of a broker accepts connections.
+    /// The broker with this ID accepted a connection.
     Reached(i32),
     /// A broker no longer accepts connections: its process has exited, or its host is unreachable.
     Gone(i32),
@@ -64,7 +63,8 @@ pub(crate) struct Committed {
 pub struct ControllerState {
     /// The metadata mode: `raft` or `zookeeper`.
     pub mode: Option<String>,
-    /// A counter that increases with every switch between ZooKeeper mode and raft mode.
+    /// The metadata generation: a counter that increases with every switch between ZooKeeper mode
+    /// and raft mode.
     pub generation: Option<u32>,
     /// The active controller.
     pub controller: Option<i32>,
@@ -103,7 +103,7 @@ pub(crate) struct Group {
     pub topics: BTreeMap<Arc<str>, Progress>,
 }
 
-/// A broker's disk usage and its growth rate.
+/// A broker's disk usage and the rate at which that usage grows.
 #[derive(Debug)]
 pub(crate) struct Stored {
     at_ms: u64,
@@ -128,7 +128,8 @@ pub enum BrokerState {
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     pub layout: Arc<Layout>,
-    /// Since when no broker has responded, and the error.
+    /// Set while no broker responds: the time at which this began, in milliseconds, and the error
+    /// message.
     pub silence: Option<(u64, String)>,
     reached: BTreeMap<i32, bool>,
     pub flows: BTreeMap<Arc<str>, Flow>,
@@ -137,11 +138,12 @@ pub(crate) struct Watch {
     pub groups: BTreeMap<String, Group>,
     pub stored: BTreeMap<i32, Stored>,
     pub status: Option<Arc<Status>>,
-    /// Why the last health check has no result.
+    /// The error message, if the last health check could not be completed.
     pub status_error: Option<String>,
     pub coordination: ControllerState,
     pub outages: BTreeMap<i32, Outage>,
-    /// Each partition's previous leader, and when it lost leadership.
+    /// For each partition, the broker ID of its previous leader and the time at which that broker
+    /// lost leadership.
     led_before: BTreeMap<TopicPartition, (i32, u64)>,
     pub events: EventList,
     pub recorded: Recorded,
@@ -263,7 +265,8 @@ impl Watch {
             }
         }
         if *self.layout == layout {
-            // Update the outages now, because a broker can restart without any metadata change.
+            // Update the broker outages although the metadata is unchanged, because a broker can
+            // restart without any metadata change.
             self.follow_outages(now_ms);
             return was_silent.is_some();
         }
@@ -289,7 +292,8 @@ impl Watch {
     /// Records events for the differences between the old and the new metadata.
     fn compare(&mut self, now_ms: u64, old: &Arc<Layout>, new: &Layout) {
         for broker in old.brokers.keys().filter(|id| !new.brokers.contains_key(id)) {
-            // Swap in the old metadata, because only it shows which partitions the broker led.
+            // Temporarily restore the old metadata while recording this broker's outage, because
+            // the new metadata no longer shows which partitions the broker led.
             let now = std::mem::replace(&mut self.layout, old.clone());
             self.lose(now_ms, *broker);
             self.layout = now;
@@ -499,7 +503,7 @@ mod tests {
     use super::*;
     use crate::layout::{Broker, Partition, Topic};
 
-    /// Two brokers, and one partition with the given leader.
+    /// Builds test metadata with two brokers and one partition that is led by `leader`.
     fn layout(leader: i32) -> Observation {
         let broker = |id: i32| (id, Broker { address: format!("broker{id}:9092"), rack: None });
         let partition =

@@ -30,7 +30,8 @@ pub struct Analytics {
     cart_additions: u64,
     transactions: u64,
     revenue: f64,
-    /// Revenue per second of processing time, for the last minute.
+    /// The revenue of the last minute, as (second of processing time, revenue in that second)
+    /// pairs.
     recent: VecDeque<(u64, f64)>,
     first_second: Option<u64>,
     units: Counter<String>,
@@ -53,7 +54,7 @@ struct Visit {
 /// The conversion funnel.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Funnel {
-    /// Visits seen.
+    /// The number of shop visits seen.
     pub visits: u64,
     /// Visits with a click.
     pub with_click: u64,
@@ -61,7 +62,7 @@ pub struct Funnel {
     pub with_cart: u64,
     /// The number of shop visits with a purchase.
     pub with_purchase: u64,
-    /// Visits that filled a cart and left it.
+    /// The number of shop visits that added products to the cart but ended without a purchase.
     pub abandoned_carts: u64,
     /// The total value of the abandoned carts.
     pub abandoned_value: f64,
@@ -69,7 +70,7 @@ pub struct Funnel {
     pub open_carts: u64,
 }
 
-/// A product and how it sold.
+/// The units sold and the revenue of one product.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ProductSales {
     pub product: String,
@@ -102,7 +103,8 @@ pub struct AnalyticsReport {
     pub funnel: Option<Funnel>,
     /// The share of filled carts that were abandoned; null if there were none.
     pub abandonment: Option<f64>,
-    /// The hour of the shop's day with most purchases.
+    /// The hour of the day, in event time, with the most purchases. Null if there were no
+    /// purchases.
     pub busiest_hour: Option<usize>,
 }
 
@@ -180,7 +182,8 @@ impl Analytics {
         }
     }
 
-    /// Adds the older half of the visits to the totals and evicts them.
+    /// Evicts the older half of the tracked shop visits to bound memory, after adding them to the
+    /// conversion funnel totals.
     fn settle_oldest(&mut self) {
         let mut times: Vec<i64> = self.visits.values().map(|visit| visit.last_ms).collect();
         let (_, median, _) = times.select_nth_unstable(VISITS_MAX / 2);
@@ -224,7 +227,8 @@ impl Analytics {
         funnel
     }
 
-    /// The share of filled carts that were abandoned, excluding open ones.
+    /// The fraction of filled carts that were abandoned. Carts that may still be purchased are not
+    /// counted.
     pub fn abandonment(&self) -> Option<f64> {
         let funnel = self.funnel();
         let decided = funnel.with_cart - funnel.open_carts;

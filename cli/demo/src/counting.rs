@@ -48,7 +48,7 @@ impl<K: Hash + Eq> Counter<K> {
         self.counts.iter().map(|(key, count)| (key, *count))
     }
 
-    /// By how much evictions may have lowered the count of any key.
+    /// An upper bound on how much any key's count is too low because of evictions.
     pub(crate) fn floor(&self) -> u64 {
         self.floor
     }

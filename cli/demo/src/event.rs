@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The three topics of the shop, in the order of a visit.
+/// The shop's three topics, in the order in which a customer's visit produces to them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Topic {
     /// Clicks on product pages.
@@ -36,7 +36,7 @@ impl Topic {
     }
 }
 
-/// Something a customer did.
+/// A customer action in the demo shop: a click, a cart addition or a purchase.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Event {
     /// The event time in milliseconds since 1970. The shop's simulated clock may run faster than
@@ -63,14 +63,14 @@ pub struct Event {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Action {
-    /// Looked at a product.
+    /// The customer viewed a product.
     Click { product: String },
-    /// Put a product into the cart.
+    /// The customer added a product to the cart.
     CartAddition {
         /// The product and its quantity.
         item: Item,
     },
-    /// Completed a purchase.
+    /// The customer completed a purchase.
     Transaction {
         /// Everything that was bought together.
         items: Vec<Item>,

@@ -1,4 +1,5 @@
-//! Runs the faults that the caller supplies, each with a name, a start time and an action.
+//! Injects caller-supplied faults during a demo run. Each fault has a name, a start time and an
+//! action.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,13 +14,14 @@ use lab::publisher::{RunClock, SharedGaps, lock};
 /// A fault's action. It returns a description, such as `killed broker 2, pid 4711`.
 pub type FaultFuture = Pin<Box<dyn Future<Output = anyhow::Result<String>> + Send>>;
 
-/// One fault of a run.
+/// A fault to inject at a scheduled time during a demo run.
 pub struct FaultAction {
     /// The fault's name in the demo's final report.
     pub name: String,
     /// The start time, in seconds since the run started.
     pub at_second: f64,
-    /// Injects the fault. It completes even if the run ends meanwhile.
+    /// The function that injects the fault. Once started, it runs to completion even if the demo
+    /// run ends.
     pub run: Box<dyn FnOnce() -> FaultFuture + Send>,
 }
 
@@ -44,8 +46,8 @@ pub(crate) enum FaultEvent {
 /// How often the stop flag is checked while waiting for the next fault.
 const STOP_CHECK: Duration = Duration::from_millis(100);
 
-/// Injects the faults at their scheduled times. Marks each start in `gaps`, so that write stalls
-/// are attributed to the fault that preceded them.
+/// Injects the faults at their scheduled times. Records each fault's start in `gaps`, the write
+/// stall tracker, so that a stall is attributed to the fault that preceded it.
 ///
 /// Faults that are not yet due when the run ends are skipped.
 pub(crate) async fn run_faults(

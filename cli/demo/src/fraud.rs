@@ -1,9 +1,9 @@
-//! Fraud detection: one purchase at a time, from what the customer did before, without labels.
+//! Detects fraud by comparing each purchase with the customer's earlier purchases.
 //!
-//! Each signal (`Trace`) adds to a score, and a purchase above a threshold is flagged. The weights
-//! and the threshold are heuristics based on typical fraud patterns; nothing was fitted to the
-//! shop's labels, which the detector never sees. Flagged purchases do not update the customer's
-//! profile.
+//! Each fraud signal (`Trace`) adds to a purchase's score, and a purchase that scores above a
+//! threshold is flagged. The weights and the threshold are heuristics based on typical fraud
+//! patterns. They were not fitted to the generated data's fraud labels, which the detector never
+//! receives. Flagged purchases do not update the customer's profile.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
@@ -18,18 +18,21 @@ const CUSTOMERS_MAX: usize = 200_000;
 /// The maximum number of devices, and of countries, remembered per customer.
 const PLACES_MAX: usize = 8;
 
-/// How far back purchases count as a burst, and how many of them are remembered.
+/// The time window in which a customer's purchases count as one burst, and the maximum number of
+/// recent purchases kept to detect a burst.
 const BURST_MS: i64 = 10 * 60 * 1000;
 const BURST_MAX: usize = 16;
 
-/// How many purchases the shop-wide average counts as when it is blended into a customer's spending
-/// profile.
+/// The weight, in purchases, of the shop-wide average when it is blended with a customer's own
+/// average spending.
 const PRIOR_PURCHASES: f64 = 2.0;
 
-/// The purchases that a customer needs before a new device or country counts as a signal.
+/// The number of purchases that a customer must have made before a new device or country counts as
+/// a fraud signal.
 const ACQUAINTED: u32 = 2;
 
-/// Purchases needed before the shop-wide statistics are used for customers without a history.
+/// The number of purchases that the shop must have seen before a new customer's amounts are
+/// compared with the shop-wide statistics.
 const SHOP_ACQUAINTED: u32 = 30;
 
 const THRESHOLD: f64 = 2.5;
@@ -53,7 +56,7 @@ pub enum Trace {
     NewDevice,
     /// The customer never bought from this country.
     NewCountry,
-    /// There were other purchases within minutes.
+    /// The customer made other purchases within the last few minutes.
     Burst,
     /// The purchase is small, and the customer made others within minutes.
     SmallAmounts,
@@ -61,7 +64,7 @@ pub enum Trace {
     Night,
 }
 
-/// A purchase that was flagged.
+/// A purchase that was flagged as fraud.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Alert {
     pub customer: String,
@@ -94,7 +97,8 @@ struct Habits {
     last_seen: u64,
 }
 
-/// Mean and deviation of the logarithms of amounts (Welford).
+/// The running mean and variance of the logarithms of purchase amounts, computed with Welford's
+/// algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 struct Amounts {
     count: u32,
@@ -110,8 +114,8 @@ impl Amounts {
         self.squares += before * (logarithm - self.mean);
     }
 
-    /// Mean and standard deviation, shrunk towards the shop-wide values while there are few
-    /// samples.
+    /// Estimates the mean and standard deviation of a customer's log purchase amounts. The fewer
+    /// purchases the customer has made, the more weight the shop-wide statistics `shop` get.
     fn habit(&self, shop: &Amounts) -> (f64, f64) {
         let own = f64::from(self.count);
         let weight = own + PRIOR_PURCHASES;

@@ -1,7 +1,9 @@
-//! One consumer group, whose members feed a shared event processor (the core) that does no IO.
+//! Runs one of the demo's consumer groups. Its members pass events to a shared event processor
+//! (called the core), which does no IO.
 //!
-//! Records may be redelivered after a rebalance, and the core must not count them twice. The group
-//! therefore tracks the processed offset of each partition, and counts redeliveries separately.
+//! Records may be redelivered after a rebalance, and the processor must not count them twice. The
+//! group therefore tracks the processed offset of each partition, and counts redeliveries
+//! separately.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -125,7 +127,7 @@ impl<C: Send + 'static> Group<C> {
         self.topics
     }
 
-    /// The total number of partitions assigned to its members.
+    /// The total number of partitions assigned to the group's members.
     pub(crate) fn assigned(&self) -> usize {
         self.state().assigned.iter().sum()
     }
@@ -135,7 +137,7 @@ impl<C: Send + 'static> Group<C> {
         self.state().positions.clone()
     }
 
-    /// Waits for the members to leave, once they were told to stop.
+    /// Waits for the group's consumers to exit. The caller must already have set the stop flag.
     pub(crate) async fn finish(&mut self) -> anyhow::Result<()> {
         for member in self.members.drain(..) {
             member.await.with_context(|| format!("a member of {} crashed", self.name))?;
@@ -143,15 +145,16 @@ impl<C: Send + 'static> Group<C> {
         Ok(())
     }
 
-    /// Compares what the group processed with what was acknowledged.
+    /// Builds the group's report by comparing the events that it processed with the acknowledged
+    /// events in `ledger`.
     pub(crate) fn report(&self, ledger: &Ledger) -> GroupReport {
         let state = self.state();
         let position = |topic, partition| {
             state.positions.get(&(topic, partition)).copied().unwrap_or_default()
         };
         let beyond = ledger.behind(self.topics, position);
-        // Also compare the totals, because events that the group skipped do not show up as offset
-        // lag.
+        // Compare the number of processed events with the number acknowledged, because events that
+        // the group skipped do not show up as offset lag.
         let missing = ledger.acknowledged_in(self.topics).saturating_sub(state.consumed);
         let behind = beyond.max(missing);
         let unreadable = (state.unreadable > 0)

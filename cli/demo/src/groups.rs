@@ -26,7 +26,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 /// How many recent alerts are shown.
 const LAST_ALERTS: usize = 3;
 
-/// The fraud detector, and the events that it flagged, for the report.
+/// The state of the fraud detection consumer group: the detector, and the events that it flagged.
 pub(crate) struct FraudDesk {
     pub detector: Detector,
     flagged: Vec<u64>,

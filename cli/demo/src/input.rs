@@ -1,8 +1,9 @@
-//! A user's own file as the source of purchases: CSV or NDJSON, columns named or recognised.
+//! Reads purchases from a user's CSV or NDJSON file. Columns are mapped with `--map`, or recognised
+//! by their names.
 //!
-//! Rows of one order become one purchase. Only what the file has is replayed: a file of sales gives
-//! purchases, and no clicks or carts are made up. The file is read twice: once in full before
-//! anything starts, so that a mistake in its last line is reported first, and once for the replay.
+//! The rows of one order become one purchase. Only purchases are replayed: no clicks or cart
+//! additions are generated. The file is read twice: once to validate all of it before the demo
+//! starts, and once for the replay.
 
 mod candidates;
 mod columns;
@@ -45,7 +46,7 @@ pub enum InputError {
         /// Why the `--map` text is invalid, and what is expected instead.
         problem: String,
     },
-    /// A column is missing: name it with `--map`.
+    /// The file has no column for a required field. The user can specify one with `--map`.
     #[error(
         "{path}: no column found for the {role}; available columns: {found}. Specify one with \
          --map {role}=COLUMN"
@@ -66,7 +67,7 @@ pub enum InputError {
         /// Why the row is malformed.
         problem: String,
     },
-    /// There is nothing in the file to replay.
+    /// The input file contains no purchases to replay.
     #[error("{path} has no purchases: {why}")]
     Empty { path: PathBuf, why: String },
 }
@@ -107,7 +108,8 @@ pub struct Summary {
     pub no_products: bool,
     /// The number of input rows skipped because their product cell is empty.
     pub without_product: u64,
-    /// Rows without a customer. Each such order gets its own guest customer.
+    /// The number of input rows without a customer ID. Each order in these rows is assigned its own
+    /// guest customer.
     pub guests: u64,
     /// A description of the column mapping.
     pub columns: String,
@@ -197,7 +199,7 @@ struct Sale {
 }
 
 impl Plan {
-    /// Starts the replay.
+    /// Starts reading the input file's purchases from the beginning.
     pub fn replay(&self) -> Result<Replay, InputError> {
         let rows = Rows::open(&self.path, &self.layout)?;
         Ok(Replay { plan: self.clone(), rows, pending: None })

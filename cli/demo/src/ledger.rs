@@ -1,9 +1,9 @@
-//! Records the acknowledged offset of every event, and compares it with the log at the end of the
-//! run.
+//! Records the acknowledged offset of every event. At the end of the run, these offsets are
+//! compared with the records read back from the topics.
 //!
-//! An event is lost if it was acknowledged but the verifying read did not find it in a fully read
-//! partition. It is duplicated if it is at two offsets of the log. Redelivery to a group is not a
-//! duplicate.
+//! An event is lost if it was acknowledged but is missing from a partition that was read back in
+//! full. An event is duplicated if it appears at two offsets of the log. Redelivery to a consumer
+//! group is not a duplicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ pub(crate) const EVENTS_MAX: u64 = 20_000_000;
 
 const EXAMPLES_MAX: usize = 5;
 
-/// Where a record is: a topic's index, a partition, an offset.
+/// A record's topic, partition and offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordPosition {
     pub topic: Topic,
@@ -227,8 +227,8 @@ mod tests {
         RecordPosition { topic: Topic::Clicks, partition, offset }
     }
 
-    /// Three events acknowledged at offsets 0, 1 and 2 of one partition, and one with an unknown
-    /// outcome.
+    /// Builds a test ledger with four events in one partition: three acknowledged at offsets 0, 1
+    /// and 2, and one with an unknown outcome.
     fn ledger() -> Ledger {
         let mut ledger = Ledger::default();
         for offset in 0..3 {

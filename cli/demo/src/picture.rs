@@ -1,4 +1,4 @@
-//! A snapshot of the shop for the web page.
+//! A snapshot of the demo shop's statistics, for the web console.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -23,9 +23,10 @@ pub struct Picture {
     pub acknowledged: u64,
     /// The number of acknowledged events that the analytics consumer group has consumed.
     pub read: u64,
-    /// Acknowledged events that were missing when the consumer passed their offset.
+    /// The number of acknowledged events that were not at their acknowledged offset when the
+    /// consumer read past it.
     pub lost: u64,
-    /// Events that were read at two offsets.
+    /// The number of duplicated events: events that were consumed at two different offsets.
     pub doubled: u64,
     /// Event counts and revenue.
     pub analytics: AnalyticsReport,
@@ -61,8 +62,8 @@ pub struct FraudNow {
     pub alerts: Vec<String>,
 }
 
-/// Takes a snapshot of all groups. `labels` has the frauds by sequence number, if the input is
-/// labelled.
+/// Builds a snapshot of the shop's statistics from the three consumer groups. `labels` identifies
+/// the fraudulent events by sequence number, and is `None` if the input has no fraud labels.
 pub(crate) fn draw(
     groups: &Groups,
     ledger: &Mutex<Ledger>,

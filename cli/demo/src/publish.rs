@@ -38,8 +38,8 @@ impl Source {
     }
 }
 
-/// The partition counts of the three topics. To measure write stalls, all their partitions are
-/// numbered consecutively.
+/// The partition counts of the shop's three topics. The write stall tracker identifies a partition
+/// by a single index that runs across all three topics.
 #[derive(Debug, Clone)]
 pub(crate) struct Partitions(pub [i32; 3]);
 
@@ -73,17 +73,19 @@ pub(crate) struct Publishing {
     pub run: String,
     pub partitions: Partitions,
     pub schedule: Schedule,
-    /// When producing ends, in microseconds of the run. [`u64::MAX`] until that is known.
+    /// The time at which to stop producing, in microseconds on the run's clock. [`u64::MAX`] until
+    /// that time is known.
     pub until_us: Arc<AtomicU64>,
     pub ledger: Arc<Mutex<Ledger>>,
     pub readback: Arc<Mutex<Readback>>,
-    /// The fraud labels by sequence number. They are never written to records.
+    /// The fraud pattern of each fraudulent event, by sequence number. These labels are never
+    /// written to records, so the fraud detector cannot see them.
     pub labels: Arc<Mutex<HashMap<u64, Pattern>>>,
     pub gaps: SharedGaps,
     pub stop: Arc<AtomicBool>,
 }
 
-/// The settings of the producers on top of those that all clients share.
+/// The producer configuration: the common client `settings` plus the producer-specific ones.
 pub(crate) fn producer_settings(settings: &client::Settings) -> BTreeMap<String, String> {
     let mut all: BTreeMap<String, String> = settings.iter().cloned().collect();
     all.insert("message.timeout.ms".to_owned(), DELIVERY_TIMEOUT.as_millis().to_string());

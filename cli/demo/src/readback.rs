@@ -1,7 +1,9 @@
-//! Counts the acknowledged events that consumers have read during the run, for the web page.
+//! Counts the acknowledged events that consumers have read during the run, for display in the web
+//! console.
 //!
-//! An event counts as lost if a consumer passed its acknowledged offset without receiving it. The
-//! verdict does not use these counts: it comes from the final verifying read of every partition.
+//! An event counts as lost if a consumer passed its acknowledged offset without receiving it. These
+//! live counts do not decide whether the run passes: that is decided by reading every partition
+//! back after the run.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -16,7 +18,8 @@ pub(crate) struct Readback {
     seen: Vec<u64>,
     /// The number of acknowledged events that were consumed.
     pub read: u64,
-    /// The number of acknowledged events that were missing at their offsets.
+    /// The number of acknowledged events that the consumer did not find at their acknowledged
+    /// offsets.
     pub lost: u64,
     /// The number of events that were consumed at two offsets.
     pub doubled: u64,

@@ -16,7 +16,8 @@ const PAIRS_MAX: usize = 300_000;
 /// Only this many products of a purchase count, because the number of pairs grows quadratically.
 const BASKET_MAX: usize = 40;
 
-/// The minimum number of purchases before a pair is recommended.
+/// The minimum number of purchases that must contain both products of a pair before the pair is
+/// recommended.
 const SUPPORT_MIN: u64 = 3;
 
 const PER_PRODUCT: usize = 5;
@@ -42,7 +43,8 @@ pub struct Pair {
     pub with: String,
     /// The number of purchases that contain both products.
     pub together: u64,
-    /// How many times more often the two are bought together than chance predicts.
+    /// The pair's lift: how often the two products are bought together, divided by how often chance
+    /// alone would predict.
     pub lift: f64,
 }
 
@@ -53,7 +55,8 @@ pub struct Offer {
     pub product: String,
     /// The number of purchases that contain both products.
     pub together: u64,
-    /// How many times more often the two are bought together than chance predicts.
+    /// The lift: how often the recommended product and the purchased product are bought together,
+    /// divided by how often chance alone would predict.
     pub lift: f64,
 }
 
@@ -76,7 +79,8 @@ pub struct RecommendationsReport {
     pub top: Vec<Pair>,
     /// The recommendations for each of the best-selling products.
     pub bought_together: Vec<ProductOffers>,
-    /// By how much a product pair's count may be too low, because rare pairs are evicted.
+    /// An upper bound on how much a product pair's count is too low. Counts can be too low because
+    /// rare pairs are evicted to bound memory.
     pub count_error_max: u64,
 }
 
@@ -158,7 +162,8 @@ impl Recommendations {
 
     /// The final report.
     pub fn report(&self) -> RecommendationsReport {
-        // Rank by standard deviations above the expected count, because lift alone favours rare
+        // Rank the product pairs by how many standard deviations their count exceeds the count
+        // expected by chance. Ranking by the ratio of the two counts (the lift) would favour rare
         // pairs.
         let mut pairs: Vec<(f64, Pair)> = self
             .supported()
@@ -240,7 +245,8 @@ mod tests {
             recommendations.observe(&bought(&["bread"]));
         }
         let offers = recommendations.offers("phone");
-        // 60 purchases, 30 with a phone, 10 with a case, 10 with both: 10 * 60 / (30 * 10).
+        // Of 60 purchases, 30 contain a phone, 10 a case and 10 both. The expected lift is
+        // therefore 10 * 60 / (30 * 10) = 2.
         assert_eq!(offers, [Offer { product: "case".into(), together: 10, lift: 2.0 }]);
         let report = recommendations.report();
         assert_eq!((report.purchases, report.pairs), (60, 3));

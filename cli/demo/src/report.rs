@@ -13,11 +13,12 @@ use crate::group::GroupReport;
 use crate::recommendations::RecommendationsReport;
 use crate::shoppers::Pattern;
 
-/// How a run ended.
+/// The overall result of a demo run: pass, fail or unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// Nothing acknowledged was lost or duplicated, every group kept up, every fault was survived.
+    /// No acknowledged event was lost or duplicated, every consumer group caught up, and writes
+    /// resumed after every fault.
     Pass,
     /// A guarantee was violated.
     Fail,
@@ -31,8 +32,8 @@ pub struct FaultReport {
     pub fault: String,
     /// When the fault began, in seconds since the run started.
     pub at_second: f64,
-    /// The longest write stall of any partition after the fault: from the scheduled send time of
-    /// its oldest unacknowledged record to the first acknowledgement.
+    /// The longest write stall of any partition after the fault. A stall lasts from the scheduled
+    /// send time of the partition's oldest unacknowledged record until the next acknowledgement.
     pub write_gap_ms: u64,
     /// The partition whose writes stalled longest after the fault.
     pub partition: Option<String>,
@@ -75,7 +76,7 @@ pub struct Report {
     pub consumed: u64,
     /// The number of acknowledged events missing when the topics were read back after the run.
     pub lost: u64,
-    /// Events at more than one offset of the log.
+    /// The number of events that appear at more than one offset of the log.
     pub duplicated: u64,
     /// The number of events that were sent but never acknowledged, and so may or may not be in the
     /// log.
@@ -93,7 +94,8 @@ pub struct Report {
     pub fraud: FraudReport,
     /// The producer settings, which affect how long writes stall after a fault.
     pub client: BTreeMap<String, String>,
-    /// Additional notes.
+    /// Informational notes that are printed with the report, such as how the input file was
+    /// interpreted.
     pub remarks: Vec<String>,
 }
 
@@ -249,7 +251,8 @@ fn percent(share: Option<f64>) -> String {
 
 /// A number with commas between the thousands.
 pub(crate) fn thousands(number: f64, decimals: usize) -> String {
-    // Adding zero turns the negative zero of an empty sum into zero.
+    // Add 0.0 so that -0.0, which is the sum of an empty list of floats, is not printed with a
+    // minus sign.
     client::words::thousands(format!("{:.decimals$}", number + 0.0))
 }
 

@@ -42,7 +42,8 @@ const PARTITIONS: i32 = 6;
 /// The assumed duration of an unbounded run, used to choose the number of customers.
 const ENDLESS_SECONDS: u64 = 300;
 
-/// A file replay lasts at least this multiple of the last fault's start time.
+/// The minimum duration of a file replay, as a multiple of the last fault's start time. The event
+/// rate is lowered if the file would end sooner.
 const AFTER_LAST_FAULT: f64 = 1.3;
 
 /// The minimum run time after the last fault has ended, to show whether writes recover.
@@ -140,7 +141,8 @@ struct Shop {
     run: String,
     clock: RunClock,
     partitions: Partitions,
-    /// Each partition's offset at the start of the run, by topic.
+    /// For each of the three topics, a map from partition to the offset at which this run's records
+    /// begin.
     first_offsets: [BTreeMap<i32, i64>; 3],
     ledger: Arc<Mutex<Ledger>>,
     readback: Arc<Mutex<Readback>>,
@@ -158,7 +160,7 @@ struct Day {
     labels: HashMap<u64, Pattern>,
     faults: Vec<FaultOutcome>,
     gaps: Vec<PhaseGap>,
-    /// Why publishing ended too early, if it did.
+    /// The error message, if the producer task stopped early because of an error.
     stopped: Option<String>,
     /// Whether the user ended the run early.
     cancelled: bool,
@@ -250,7 +252,8 @@ impl Shop {
         let mut publishing = tokio::spawn(publishing.run(source));
         let (news_sender, mut news) = mpsc::channel(16);
         let gaps = Arc::clone(&self.gaps);
-        // Dropping the run drops the `JoinSet`, which cancels the faults.
+        // Spawn the fault injection task in a `JoinSet`, so that the task is aborted if this future
+        // is dropped.
         let mut breaking = JoinSet::new();
         breaking.spawn(run_faults(
             faults,
@@ -297,7 +300,7 @@ impl Shop {
         stop.store(true, Ordering::Relaxed);
         let gaps = std::mem::replace(&mut *lock(&self.gaps), Gaps::new(self.partitions.count()));
         let gaps = gaps.finish(self.clock.now_us());
-        // Let a running fault finish, and forward its remaining events.
+        // Wait for any running fault to finish, and report its remaining progress events.
         while let Some(news) = news.recv().await {
             progress(&moment_of(news));
         }
@@ -318,12 +321,14 @@ impl Shop {
         picture::draw(groups, &self.ledger, &self.readback, labels, open_us)
     }
 
-    /// Reads every partition from where the run began to its end; returns what could not be read.
+    /// Reads back the records that this run produced to every partition. Returns messages that name
+    /// the partitions that could not be read.
     async fn verify(&self) -> anyhow::Result<Vec<String>> {
         let mut unread = Vec::new();
         let deadline = Instant::now() + VERIFY_LIMIT;
         for topic in Topic::ALL {
-            // The three topics share one deadline, but each gets a minimum time.
+            // All three topics must be read by one deadline, but allow each at least
+            // `TOPIC_LIMIT_MIN`, even if an earlier topic used up the time.
             let limit = deadline.saturating_duration_since(Instant::now()).max(TOPIC_LIMIT_MIN);
             let ends = lock(&self.ledger).ends(topic);
             let extents: BTreeMap<i32, Extent> = self.first_offsets[topic.index()]
@@ -440,7 +445,8 @@ fn moment_of(news: FaultEvent) -> Moment {
     }
 }
 
-/// The totals of the previous second, for computing rates.
+/// The event totals as of the previous progress update, from which the per-second rates are
+/// computed.
 #[derive(Default)]
 struct Live {
     acknowledged: u64,

@@ -1,5 +1,5 @@
-//! The state of the `live-analytics` group: its aggregates, and the recent events that the page
-//! shows.
+//! The state of the `live-analytics` consumer group: its aggregates, and the recent events that the
+//! web console shows.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

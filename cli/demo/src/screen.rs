@@ -34,7 +34,7 @@ pub enum Moment {
     },
     /// Producing has ended, and the last acknowledgements are pending.
     Settling,
-    /// The groups consume their remaining lag.
+    /// The consumer groups are consuming their remaining records.
     CatchingUp,
     /// The run's records are being read back from all partitions, to check for loss and duplicates.
     Verifying,
@@ -63,7 +63,7 @@ pub struct Snapshot {
     pub waiting_ms: u64,
 }
 
-/// Shorter write stalls are not shown.
+/// The minimum duration of a write stall that is shown in the progress output.
 const WAITING_WORTH_TELLING_MS: u64 = 500;
 
 impl fmt::Display for Moment {

@@ -1,4 +1,4 @@
-//! Computes a run's report and verdict, without IO.
+//! Computes a demo run's report and its pass, fail or unknown result. Does no IO.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -25,7 +25,7 @@ pub(crate) struct FlaggedPurchases {
 pub(crate) struct Evidence<'a> {
     pub balance: Balance,
     pub seconds: f64,
-    /// Why publishing ended too early, if it did.
+    /// The error message, if the producer task stopped early because of an error.
     pub stopped: Option<String>,
     /// Whether the user ended the run early, which skips the remaining faults.
     pub cancelled: bool,
@@ -110,7 +110,7 @@ impl Evidence<'_> {
             .collect()
     }
 
-    /// The guarantees that were violated.
+    /// Describes each guarantee that the run violated, such as lost or duplicated events.
     fn broken(&self, faults: &[FaultReport]) -> Vec<String> {
         let balance = &self.balance;
         let mut broken = Vec::new();
@@ -185,8 +185,8 @@ impl Evidence<'_> {
         let Some(labels) = self.labels else { return report };
         let flagged_set: HashSet<u64> = self.flagged.sequences.iter().copied().collect();
         let hits = flagged_set.iter().filter(|sequence| labels.contains_key(sequence)).count();
-        // Recall counts only acknowledged events, because the detector may never have received the
-        // others.
+        // Compute the fraud detector's recall over acknowledged events only, because unacknowledged
+        // events may never have reached the detector.
         let mut by_pattern: BTreeMap<Pattern, (u64, u64)> = BTreeMap::new();
         for (sequence, pattern) in labels {
             if (self.is_acknowledged)(*sequence) {

@@ -100,7 +100,7 @@ fn ndjson_is_read_by_its_keys() {
     assert_eq!(events[0].customer, "7");
     assert_eq!(events[1].time_ms, 1_714_557_601_000);
     assert!(!plan(text, None).summary.days_only);
-    // `qty` is a column although the first object lacks it.
+    // The `qty` key must be recognized as a column, although the file's first JSON object lacks it.
     assert_eq!(basket(&events[1]), (vec![("mug", 3.0)], 3.0));
     assert!(error(&format!("// sales\n{text}"), None).contains("line 1: not a JSON object"));
 }

@@ -1,4 +1,4 @@
-//! Tests of the shop's input files and shoppers, as one program.
+//! The test binary for the demo shop's input file parsing and shopper generator.
 
 mod input;
 mod shoppers;

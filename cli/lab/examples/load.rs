@@ -1,7 +1,8 @@
-//! Runs the lab's workload against any Kafka cluster and checks the resulting history.
+//! Runs the lab's workload against any Kafka cluster and checks the recorded client operations for
+//! anomalies.
 //!
-//! `cargo run -p lab --example load -- localhost:9092 orders 20`: 20 seconds of load on `orders`.
-//! Every line typed meanwhile marks a fault of that name.
+//! `cargo run -p lab --example load -- localhost:9092 orders 20` runs 20 seconds of load on the
+//! topic `orders`. To mark a fault that you inject by hand, type its name as a line on stdin.
 
 use std::time::Duration;
 

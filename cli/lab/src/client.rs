@@ -27,13 +27,13 @@ type Admin = AdminClient<DefaultClientContext>;
 /// Settings of librdkafka, in the order in which they are set.
 pub type Settings = Vec<(String, String)>;
 
-/// Settings under which a client notices a dead or paused broker soon.
+/// Returns librdkafka settings that make a client detect a dead or paused broker quickly.
 ///
 /// By default librdkafka waits 60 s for a paused broker and up to 10 s before reconnecting, so a
-/// gap would measure the client instead of the cluster. `session_timeout_ms` is the cluster's
-/// broker session timeout. Requests time out a second before it, because librdkafka checks timeouts
-/// only once a second; by the time the broker is fenced, the client is refreshing its metadata
-/// frequently.
+/// measured stall would reflect the client instead of the cluster. `session_timeout_ms` is the
+/// cluster's broker session timeout. The request timeout is one second shorter, because librdkafka
+/// checks timeouts only once a second. The client is then already refreshing its metadata
+/// frequently when the broker is fenced.
 pub fn prompt_settings(session_timeout_ms: u32) -> Settings {
     [
         ("socket.timeout.ms", session_timeout_ms.saturating_sub(1000).max(1000)),
@@ -79,8 +79,8 @@ pub(crate) fn apply(config: &mut ClientConfig, settings: &Settings) {
 pub(crate) fn non_default(settings: &Settings) -> BTreeMap<String, String> {
     let mut config = ClientConfig::new();
     apply(&mut config, settings);
-    // Set `acks`, because librdkafka reports the defaults of topic properties only once one of them
-    // is set.
+    // Set `acks` to its default value, because librdkafka reports the defaults of topic-level
+    // properties only if at least one such property is set.
     let defaults = ClientConfig::new().set("acks", "all").create_native_config().ok();
     let effective = config.create_native_config().ok();
     let differs = |key: &str| {
@@ -103,9 +103,9 @@ pub struct Topic {
     pub config: Settings,
 }
 
-/// Creates the topics that are missing and returns the partition count of each, in order.
+/// Creates the topics that do not exist, and returns the partition count of each topic, in order.
 ///
-/// A topic that exists is taken as it is.
+/// Existing topics are not modified.
 pub async fn ensure_topics(bootstrap: &Bootstrap, topics: &[Topic]) -> anyhow::Result<Vec<i32>> {
     let admin: Admin =
         config(bootstrap, &Settings::new()).create().context("cannot create a Kafka client")?;
@@ -124,8 +124,8 @@ pub async fn ensure_topics(bootstrap: &Bootstrap, topics: &[Topic]) -> anyhow::R
         .context("interrupted while waiting for partition leaders")?
 }
 
-/// Creates the missing topics. Returns false if Apache Kafka's controller has moved; a retry looks
-/// it up again.
+/// Creates the missing topics. Returns false if the request reached an Apache Kafka broker that is
+/// no longer the controller. The caller then retries, which looks up the controller again.
 async fn create_topics(
     admin: &Arc<Admin>,
     bootstrap: &Bootstrap,
@@ -241,8 +241,8 @@ pub(crate) fn log_starts(
         .with_context(|| format!("cannot fetch the start offsets of {topic}"))
 }
 
-/// Fetches the start and end offsets. Retries, because a broker may not know yet that it leads a
-/// new partition.
+/// Fetches a partition's start and end offsets. Retries on errors, because the leader of a new
+/// partition may not have received the metadata update yet.
 fn watermarks(
     consumer: &BaseConsumer,
     topic: &str,

@@ -18,8 +18,8 @@ use crate::experiment::Disk;
 const SYNCED: &str = "user.synced";
 /// The size of a batch's base offset and length fields. The batch length excludes both.
 const BATCH_PREFIX_BYTES: u64 = 12;
-/// The first byte of a batch at which a broker detects corruption. The base offset, length and
-/// leader epoch come before it.
+/// The byte position within a record batch from which a broker can detect corruption. The fields
+/// before it are the base offset, the batch length and the leader epoch.
 const PROTECTED_FROM: u64 = 16;
 
 /// Sets or clears a disk's fault.
@@ -35,7 +35,8 @@ pub(crate) fn set(disk: &BadDisk, trouble: Option<Disk>) -> io::Result<()> {
     atomic_file::write_unsynced(&disk.trouble, word.as_bytes())
 }
 
-/// Whether the server has hit the fault since it was set.
+/// Whether the injected disk fault has affected any of the server's IO calls since the fault was
+/// set.
 pub(crate) fn was_noticed(disk: &BadDisk) -> bool {
     met(disk).exists()
 }
@@ -85,10 +86,11 @@ fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Flips one bit in a partition's log and describes its position. `None` if the log is empty.
+/// Flips one bit in a partition's log, and returns a description of the bit's position. `None` if
+/// the log is empty.
 ///
-/// Offsets and leader epochs of batches stay as they are: no checksum of Kafka's format covers
-/// them.
+/// Never changes a batch's base offset or leader epoch, because Kafka's checksum does not cover
+/// those fields.
 pub(crate) fn flip_bit(
     disk: &BadDisk,
     partition: &str,

@@ -18,7 +18,8 @@ const SHORT_END_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Extent {
     /// The first offset to read; None for the beginning of the log.
     pub from: Option<i64>,
-    /// One more than the highest acknowledged offset: the log must reach at least here.
+    /// One more than the highest acknowledged offset. The partition's end offset must be at least
+    /// this value.
     pub expected_end: i64,
 }
 

@@ -1,14 +1,15 @@
-//! Measures how long a fault kept clients waiting (its "gap").
+//! Measures how long a fault stalled the clients. This duration is called the "gap".
 //!
-//! A partition's wait runs from the scheduled send time of its oldest unacknowledged record to its
-//! first acknowledgement after the fault. The gap is the longest wait of any partition. Using
+//! A partition's stall runs from the scheduled send time of its oldest unacknowledged record to its
+//! first acknowledgement after the fault. The gap is the longest stall of any partition. Using
 //! scheduled send times avoids coordinated omission.
 //!
-//! A partition may acknowledge its in-flight records and stall only then. Such later stalls
-//! (`Silence`) count too, from the oldest pending record or the last acknowledgement, whichever is
-//! later.
+//! A partition may still acknowledge its in-flight records after the fault, and stall only
+//! afterwards. Such a later stall (`Silence`) also counts. It is measured from the oldest pending
+//! record or from the last acknowledgement, whichever is later.
 //!
-//! Reads are measured the same way, with delivery to the consumer as the acknowledgement.
+//! Reads are measured in the same way, with delivery to the consumer in place of the
+//! acknowledgement.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +34,8 @@ pub struct PhaseGap {
     pub silences: Vec<Option<Silence>>,
 }
 
-/// A stall: an interval in which a partition acknowledged none of its pending records, in
-/// microseconds of the run.
+/// A stall: an interval in which none of a partition's pending records was acknowledged. Times are
+/// in microseconds since the run started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Silence {
     /// The start of the stall: the previous acknowledgement, or the scheduled send time of the
@@ -73,11 +74,12 @@ struct Partition {
     /// The intended send time of the oldest record that failed since the last acknowledgement.
     given_up_us: Option<u64>,
     last_acknowledged_us: u64,
-    /// The number of measurement phases (see `Gaps::mark`) begun by this partition's last
-    /// acknowledgement. Any later phase still awaits an acknowledgement.
+    /// The number of measurement phases (see `Gaps::mark`) that had started when this partition
+    /// last acknowledged a record. Phases from this index on have had no acknowledgement from the
+    /// partition.
     answered_phases: usize,
-    /// Stalls count as a fault's outage until a record scheduled at or after this time is
-    /// acknowledged.
+    /// While this is set, the partition's stalls are attributed to the injected fault. It is
+    /// cleared when a record scheduled at or after this time is acknowledged.
     outage_until_us: Option<u64>,
     /// The longest stall attributed to a fault.
     outage: Option<Silence>,
@@ -168,8 +170,8 @@ impl Gaps {
         self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(u64::MAX));
     }
 
-    /// Notes that the fault has taken effect. Each partition's outage ends when it acknowledges a
-    /// record scheduled from now on.
+    /// Records that the fault has taken effect. A partition's stalls are attributed to the fault
+    /// until it acknowledges a record that was scheduled at or after `now_us`.
     pub(crate) fn close_outage(&mut self, now_us: u64) {
         self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(now_us));
     }
@@ -228,8 +230,9 @@ impl Gaps {
         self.partitions.iter().all(|state| state.answered_phases == self.phases.len())
     }
 
-    /// Counts each partition's ongoing stall towards the current measurement phase. If `last`, also
-    /// marks the phases that still await an acknowledgement as not recovered.
+    /// Counts each partition's ongoing stall towards the current measurement phase. `last` is true
+    /// at the end of the measurement: a phase in which a stalled partition has acknowledged nothing
+    /// is then marked as not recovered.
     fn charge_waiting(&mut self, now_us: u64, last: bool) {
         let Some(current) = self.phases.len().checked_sub(1) else { return };
         for (partition, state) in self.partitions.iter().enumerate() {
@@ -246,7 +249,7 @@ impl Gaps {
     }
 }
 
-/// Keeps the longer of two stalls.
+/// Replaces `known` with the stall `from_us..to_us` if that stall is longer.
 fn lengthen(known: &mut Option<Silence>, from_us: u64, to_us: u64) {
     let silence = Silence { from_us: from_us.min(to_us), to_us };
     if known.is_none_or(|known| known.length_us() < silence.length_us()) {
@@ -311,7 +314,8 @@ mod tests {
 
     #[test]
     fn a_gap_runs_from_the_oldest_unacknowledged_record_to_the_first_acknowledgement() {
-        // The record sent at 300 ms is acknowledged at 500 ms instead of 302 ms.
+        // The outage delays the acknowledgement of the record sent at 300 ms until 500 ms, so the
+        // expected stall is 200 ms.
         let found = gaps_ms(run(301..500, 301), 1000);
         assert_eq!(found, [("warm-up".into(), 2, true), ("kill".into(), 200, true)]);
     }

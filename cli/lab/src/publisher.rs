@@ -98,7 +98,7 @@ impl Schedule {
 pub struct Ticket {
     /// The caller's ID for the record.
     pub tag: u64,
-    /// The partition's index in `Gaps`, which measures its stalls.
+    /// The index of the record's partition in the stall tracker, `Gaps`.
     pub slot: usize,
     /// The record's scheduled send time.
     pub intended_us: u64,
@@ -107,8 +107,8 @@ pub struct Ticket {
 /// The delivery result of a record.
 #[derive(Debug, Clone)]
 pub enum Delivered {
-    /// Acknowledged, with the offset if the client knows it. The response for a later record
-    /// implicitly acknowledges the earlier ones of its partition, without giving their offsets.
+    /// The record was acknowledged. Holds its offset, or `None` if it was acknowledged only
+    /// implicitly, by the response for a later record of the same partition.
     Acknowledged(Option<i64>),
     /// Delivery failed, but the record may still be in the log.
     Unknown(KafkaError),
@@ -121,7 +121,8 @@ type OnDelivery = Box<dyn Fn(Ticket, Delivered) + Send + Sync>;
 /// The stall measurements of a run, shared by all its producers.
 pub type SharedGaps = Arc<Mutex<Gaps>>;
 
-/// Locks a mutex and ignores poisoning. Its holders must not panic halfway through an update.
+/// Locks a mutex, ignoring poisoning. This is safe only if no holder of the lock can panic halfway
+/// through an update.
 pub fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
@@ -177,7 +178,7 @@ fn never_left(error: &KafkaError) -> bool {
     error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageSizeTooLarge)
 }
 
-/// A Kafka producer that reports each send and delivery to `Gaps`.
+/// A Kafka producer that reports each send and delivery to the stall tracker, `Gaps`.
 pub struct Publisher {
     producer: ThreadedProducer<Deliveries>,
 }

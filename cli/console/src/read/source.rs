@@ -28,7 +28,8 @@ pub(super) struct Read {
     pub(super) failure: Option<String>,
 }
 
-/// A topic, and the filters for its records.
+/// The topic that the console's record browser reads, and the filters that select which records to
+/// show.
 pub(super) struct Source<'a> {
     pub(super) name: &'a str,
     pub(super) id: Uuid,
@@ -80,7 +81,8 @@ impl Source<'_> {
             let code = answer.as_ref().map_or(response.error_code, |it| it.error_code);
             let answer = match (ErrorCode::from(code), answer) {
                 (ErrorCode::None, Some(answer)) => answer,
-                // The log start offset has advanced since the range was computed.
+                // Skip ahead to the log start offset, because the requested offset has been deleted
+                // since the read began.
                 (ErrorCode::OffsetOutOfRange, Some(answer)) if answer.log_start_offset > next => {
                     next = answer.log_start_offset;
                     continue;
@@ -94,7 +96,7 @@ impl Source<'_> {
             for batch in batches(&bytes) {
                 let (place, header) = match batch {
                     Ok(batch) => batch,
-                    // A Fetch response may end with a partial batch.
+                    // Stop without an error, because a Fetch response may end with a partial batch.
                     Err(BatchError::Incomplete { .. }) => break,
                     Err(error) => bail!("{error}"),
                 };
@@ -108,7 +110,8 @@ impl Source<'_> {
                 }
             }
             if next == before {
-                // Compaction may have left no records in the rest of the range.
+                // Stop if the fetch made no progress. Compaction may have left no records in the
+                // rest of the offset range.
                 break;
             }
         }

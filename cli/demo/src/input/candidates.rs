@@ -7,7 +7,7 @@ pub(super) trait Format: Copy {
     fn parse(self, text: &str) -> Option<Self::Value>;
 }
 
-/// A cell that an error message can point to.
+/// The line number and text of an input cell, kept for error messages.
 #[derive(Debug, Clone)]
 pub(super) struct Sample {
     pub line: u64,
@@ -39,7 +39,8 @@ impl<F: Format> Candidates<F> {
         Self { fitting: Vec::from_iter(formats), ruled_out: Vec::new(), ambiguous: None }
     }
 
-    /// Rules out the formats that do not fit a cell, and returns its value in the first that does.
+    /// Parses a cell, and eliminates the candidate formats that cannot parse it. Returns the cell's
+    /// value in the first remaining format.
     pub(super) fn read(&mut self, line: u64, text: &str) -> Result<F::Value, Mismatch> {
         let values: Vec<_> = self.fitting.iter().map(|format| format.parse(text)).collect();
         if values.iter().all(Option::is_none) {

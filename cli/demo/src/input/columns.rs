@@ -27,7 +27,7 @@ pub enum Role {
     Price,
     /// The order ID, shared by the rows of one purchase.
     Order,
-    /// Where the customer was.
+    /// The country from which the customer made the purchase.
     Country,
 }
 
@@ -77,8 +77,8 @@ impl Role {
                 "idcliente",
                 "clienteid",
             ],
-            // A separate date column has no names of its own. `Columns::pair_date_and_time` detects
-            // it from the first row's values.
+            // No header name identifies a separate date column. Instead,
+            // `Columns::pair_date_and_time` detects such a column from the first row's values.
             Role::Date => &[],
             Role::Time => &[
                 "time",
@@ -177,7 +177,8 @@ impl Mapping {
         Ok(Mapping(mapping))
     }
 
-    /// Counts the fields that match a column of the header `names`.
+    /// Counts the purchase fields, such as customer or amount, for which the header `names` has a
+    /// column.
     pub(super) fn recognized(&self, names: &[String]) -> usize {
         Role::ALL.into_iter().filter_map(|role| self.position(role, names)).count()
     }
@@ -323,7 +324,8 @@ impl fmt::Display for Columns {
     }
 }
 
-/// A column's name without case, spaces, underscores and the like.
+/// Normalizes a column name for comparison: lowercases it, and removes spaces, underscores and
+/// other punctuation.
 fn normal(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }

@@ -8,7 +8,8 @@ use super::numbers::{self, DecimalMark};
 use super::rows::{Cell, Row};
 use super::times::{DateOrder, ParsedTime, TimeFormat};
 
-/// How many distinct currencies are tracked, enough to report that a file mixes them.
+/// The maximum number of distinct currencies tracked. A few are enough to report that a file mixes
+/// currencies.
 const CURRENCIES_MAX: usize = 4;
 
 /// The number and time formats that can parse all input rows read so far.
@@ -64,7 +65,8 @@ impl Formats {
         })
     }
 
-    /// The time of a row. Before [`Self::decide`], its day and month may be swapped.
+    /// Parses a row's timestamp. Until [`Self::decide`] has chosen the date format, the result's
+    /// day and month may be swapped.
     pub(super) fn time(&mut self, line: u64, text: &str) -> Result<ParsedTime, String> {
         self.times.read(line, text).map_err(|mismatch| match mismatch {
             Mismatch::Conflict(other) => format!(

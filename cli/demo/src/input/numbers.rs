@@ -14,7 +14,8 @@ pub enum DecimalMark {
 }
 
 const CURRENCY_SIGNS: &str = "$£¥€₹₩₽₺₪₫₱₴₦฿￥円元원";
-/// The units allowed after a number. Other words may change its value: `2.5k`, `50 ct`.
+/// The currencies and units allowed after a number. Any other suffix is rejected, because it may
+/// scale the value, as in `2.5k` or `50 ct`.
 const UNITS: [&str; 24] = [
     "aud", "brl", "cad", "chf", "cny", "dkk", "eur", "euro", "ft", "gbp", "inr", "jpy", "kr", "kč",
     "lei", "nok", "pcs", "pln", "rs", "sek", "usd", "zł", "грн", "руб",

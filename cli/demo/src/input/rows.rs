@@ -1,4 +1,4 @@
-//! Rows of a CSV or NDJSON file, with the line each began on.
+//! Reads the rows of a CSV or NDJSON file, each with the number of the line on which it begins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -19,8 +19,9 @@ const HEAD_LINES_MAX: usize = 50;
 /// The maximum number of distinct NDJSON keys that become columns.
 const KEYS_MAX: usize = 1000;
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// A sentinel line fed to the CSV parser at the end of the file, to detect an unclosed quote. Text
-/// has no NUL bytes, so only such a quote can make it part of a cell.
+/// A sentinel line that is fed to the CSV parser at the end of the file, to detect an unclosed
+/// quote. The input has no NUL bytes, so the sentinel becomes part of a preceding cell only if that
+/// cell's quote was never closed.
 const END: &str = "\0";
 const UNCLOSED_QUOTE: &str = "a quote is never closed; close or remove it";
 
@@ -64,17 +65,17 @@ impl Layout {
             _ => &DELIMITERS,
         };
         let layouts = (0..head.len()).flat_map(|line| delimiters.iter().map(move |it| (line, *it)));
-        // Reversed, because `max_by_key` returns the last of equal elements and the first should
-        // win.
+        // Iterate in reverse so that the first candidate wins a tie: `max_by_key` returns the last
+        // of equal elements.
         let best = layouts.rev().max_by_key(|(line, delimiter)| {
             // Parse several lines, because a quoted column name may contain line breaks.
             let text = head[*line..head.len().min(line + 10)].join("\n");
             let record = csv_reader(*delimiter, text.as_bytes()).into_records().next();
             let names = record.and_then(Result::ok).map(|it| cells(&it)).unwrap_or_default();
             let words = names.iter().filter(|name| name.starts_with(char::is_alphabetic));
-            // Rank header candidates by recognized column names, then by text cells. One recognized
-            // name scores the same as none, because a word such as "Total" also occurs in other
-            // lines.
+            // Rank the candidate header lines by their number of recognized column names, and break
+            // ties by their number of text cells. A single recognized name gives no advantage,
+            // because a word such as "Total" also occurs outside the header.
             (score(&names).max(1), words.count())
         });
         let (lines_above_header, delimiter) = best.unwrap_or((0, b','));
@@ -102,7 +103,7 @@ pub(super) struct Rows {
     source: Source,
     /// The column names: the CSV header, or the keys of all NDJSON objects.
     pub names: Vec<String>,
-    /// The row that [`Rows::peek`] read.
+    /// The row that [`Rows::peek`] has read ahead, if it has not been consumed yet.
     peeked: Option<Row>,
 }
 
@@ -159,8 +160,8 @@ impl Rows {
             if cells == self.names {
                 continue;
             }
-            // Reject extra fields, even empty ones: they may come from a value split at a
-            // delimiter.
+            // Reject a row with missing or extra fields. Even an empty extra field is an error,
+            // because it may come from an unquoted value that contains the delimiter.
             if !(named..=self.names.len()).contains(&cells.len()) {
                 let problem = format!(
                     "found {}, but the header has {}; complete or remove the row, and quote values \
@@ -176,14 +177,15 @@ impl Rows {
     }
 }
 
-/// The lines of a file. Each `read` returns at most one, so the CSV parser never reads ahead.
+/// A reader that passes a file to the CSV parser at most one line per `read` call, so that the
+/// parser never reads ahead.
 struct Feed {
     path: PathBuf,
     lines: Lines<File>,
     windows_1252_line: Option<u64>,
     unread: Cursor<String>,
     is_ended: bool,
-    /// The first line of the current row, and its size so far.
+    /// The line number at which the current row began, and the row's size so far in bytes.
     row: Option<(u64, usize)>,
 }
 

@@ -13,9 +13,9 @@ use super::candidates::Format;
 /// Whether the day or the month comes first in a date such as `3/1/2024`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DateOrder {
-    /// `3/1/2024` is 3 January.
+    /// The day comes first: `3/1/2024` is 3 January.
     DayFirst,
-    /// `3/1/2024` is 1 March.
+    /// The month comes first: `3/1/2024` is 1 March.
     MonthFirst,
 }
 
@@ -40,9 +40,11 @@ const DATES: [&str; 18] = [
     "%B %d, %Y",
 ];
 const CLOCKS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
-/// Plausible years. Rejects a two-digit year that was parsed as a full year.
+/// The range of accepted years. It excludes a two-digit year that was mistakenly parsed as a full
+/// year.
 const YEARS: RangeInclusive<i16> = 1950..=2200;
-/// The spreadsheet serial numbers of the years 1970 to 2099.
+/// The range of spreadsheet serial dates (days since 30 December 1899) that covers the years 1970
+/// to 2099.
 const SERIAL_DAYS: Range<f64> = 25_569.0..73_051.0;
 const DAY_SECONDS: f64 = 86_400.0;
 

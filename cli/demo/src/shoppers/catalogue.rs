@@ -169,7 +169,7 @@ pub(super) struct Product {
     pub category: &'static str,
     /// The unit price.
     pub price: f64,
-    /// Products that people who buy this one often add.
+    /// The indexes of the related products that buyers of this product often add to their cart.
     pub companions: [usize; COMPANIONS],
 }
 
@@ -214,7 +214,8 @@ impl Catalogue {
         self.by_rank[self.popularity.sample(random)]
     }
 
-    /// Samples a product by popularity, with a few attempts to get one of this category.
+    /// Samples a product by popularity, preferring `category`. Falls back to any category after a
+    /// few attempts.
     pub(super) fn popular_in(&self, category: &str, random: &mut StdRng) -> usize {
         (0..8)
             .map(|_| self.popular(random))

@@ -1,4 +1,5 @@
-//! Generates a fixed share of fraud in four patterns, whose purchases resemble legitimate ones.
+//! Generates fraudulent purchases, as a fixed share of all purchases. They follow four patterns and
+//! resemble legitimate purchases.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -20,7 +21,8 @@ const HONEST_TRANSACTIONS_MIN: u64 = 50;
 pub enum Pattern {
     /// Many small purchases within minutes, to find out whether a stolen card works.
     CardTesting,
-    /// One or two purchases far above the customer's usual spending, from elsewhere.
+    /// One or two purchases far above the customer's usual spending, typically from an unfamiliar
+    /// device or country.
     AccountTakeover,
     /// Several ordinary purchases in quick succession.
     Velocity,
@@ -33,7 +35,8 @@ impl Pattern {
         [Pattern::CardTesting, Pattern::AccountTakeover, Pattern::Velocity, Pattern::Night];
 }
 
-/// The timing and amounts of one theft's purchases, and the probability of each fraud signal.
+/// The parameters of one fraud incident: the timing and amounts of its purchases, and the
+/// probabilities that it uses a new device or country.
 struct Theft {
     first_ms: i64,
     purchases: usize,
@@ -45,7 +48,8 @@ struct Theft {
     new_country: f64,
 }
 
-/// Generates a theft if the share of fraud has fallen below `FRAUD_SHARE`.
+/// Schedules the purchases of a new fraud incident if the share of fraudulent purchases has fallen
+/// below `FRAUD_SHARE`.
 pub(super) fn strike(shop: &mut Shoppers, now_ms: i64) {
     let counts = shop.counts;
     let due = (counts.transactions as f64 * FRAUD_SHARE) as u64;
@@ -53,8 +57,8 @@ pub(super) fn strike(shop: &mut Shoppers, now_ms: i64) {
         return;
     }
     let victim = victim(shop);
-    // Patterns differ in purchases per theft, so pick the one with the fewest purchases to keep
-    // their shares even.
+    // Pick the fraud pattern with the fewest purchases so far. A random choice would give uneven
+    // shares, because the patterns generate different numbers of purchases.
     let start = shop.random.random_range(0..Pattern::ALL.len());
     let place = (0..Pattern::ALL.len())
         .map(|step| (start + step) % Pattern::ALL.len())

@@ -24,14 +24,15 @@ use catalogue::{Catalogue, Zipf};
 
 pub use fraudsters::{FRAUD_SHARE, Pattern};
 
-/// The shop opens on 2 March 2026 at 8:00, a Monday.
+/// The start of the shop's simulated time, in milliseconds since 1970: Monday, 2 March 2026 at
+/// 8:00.
 const OPENING_MS: i64 = 1_772_438_400_000;
 
 const SECOND_MS: i64 = 1_000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
-/// Visits of the average customer on a day.
+/// The average number of shop visits per customer per day.
 const VISITS_PER_DAY: f64 = 1.0;
 
 /// The share of filled carts that are abandoned.
@@ -83,7 +84,7 @@ pub struct Shoppers {
     upcoming: BinaryHeap<Reverse<Upcoming>>,
     planned: u64,
     counts: Counts,
-    /// Fraudulent purchases by pattern.
+    /// The number of fraudulent purchases generated for each fraud pattern.
     stolen: [u64; Pattern::ALL.len()],
 }
 
@@ -94,7 +95,7 @@ pub struct Counts {
     pub transactions: u64,
     /// Purchases that are fraud.
     pub frauds: u64,
-    /// Visits that put something into the cart and left it there.
+    /// The number of shop visits that added products to the cart but ended without a purchase.
     pub abandoned_carts: u64,
 }
 
@@ -174,8 +175,8 @@ impl Shoppers {
         self.next_visit_ms += pause_ms.max(1.0) as i64;
 
         let mut customer = self.activity.sample(&mut self.random);
-        // Before 6:00, redraw customers who sleep at night, so that most visitors are night
-        // shoppers.
+        // Before 6:00, pick another customer if this one does not shop at night, so that most night
+        // visits come from habitual night shoppers.
         for _ in 0..4 {
             if hour < 6 && self.customers[customer].sleeps_at_night {
                 customer = self.activity.sample(&mut self.random);
@@ -185,7 +186,7 @@ impl Shoppers {
         if let Some(bought_ms) = bought_ms
             && self.random.random_bool(0.04)
         {
-            // A follow-up visit a few minutes after the purchase.
+            // Schedule a second visit by this customer a few minutes after the purchase.
             let again_ms = bought_ms + self.random.random_range(2..10) * MINUTE_MS;
             self.browse(customer, again_ms);
         }

@@ -1,4 +1,5 @@
-//! The events of an application's history. `docs/lab/histories.md` documents their JSON form.
+//! The event types that are recorded while the lab tests a user's application.
+//! `docs/lab/histories.md` documents their JSON form.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,11 +20,13 @@ pub struct History {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Expectations {
-    /// The wall clock time at which `at_us` is 0.
+    /// The wall clock time at which the recording began, in milliseconds since 1970. Each event's
+    /// `at_us` is relative to this time.
     pub start_unix_ms: i64,
     /// The application's input topic, which the lab fills with test records.
     pub input: Option<String>,
-    /// The topic that must get one record for each input record, with the same key.
+    /// The application's output topic. The application must write one record to it for each input
+    /// record, with the same key.
     pub output: Option<String>,
     /// The kinds of anomaly, such as duplicates, that are reported but do not fail the run.
     pub allow: Vec<FindingKind>,
@@ -74,7 +77,7 @@ pub enum Event {
     Connect { connection: u64, client_id: String },
     /// A produced batch, recorded when its outcome became known.
     Produce(Produce),
-    /// The application received the offsets `from..to`.
+    /// The application fetched the records at offsets `from..to` of a partition.
     Fetch { partition: Partition, from: i64, to: i64, read_committed: bool },
     /// The application looked up a partition's latest offset with ListOffsets.
     LatestOffset { partition: Partition, offset: i64 },
@@ -83,9 +86,9 @@ pub enum Event {
     /// The application ended a transaction. `committed` is true if the coordinator acknowledged a
     /// commit.
     EndTransaction { producer_id: i64, producer_epoch: i16, committed: bool },
-    /// The lab produced an input record.
+    /// The lab produced a test record to the application's input topic.
     Input { partition: Partition, offset: i64 },
-    /// The lab saw a new leader epoch.
+    /// The lab observed a new leader epoch for a partition, with `broker` as the leader.
     Leader { partition: Partition, broker: i32 },
     /// A fault began or ended.
     Fault { what: String },
@@ -158,7 +161,7 @@ impl Log {
 }
 
 impl Event {
-    /// The memory that the recorded event takes.
+    /// The size of the recorded event in memory, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
         size_of::<Entry>()
             + match self {
@@ -188,5 +191,6 @@ pub(crate) fn digest(content: impl Hash) -> Digest {
     hasher.finish() >> 11
 }
 
-/// The largest request, response or uncompressed batch, like `socket.request.max.bytes`.
+/// The maximum size of a request, a response or an uncompressed batch. Matches the default of
+/// Kafka's `socket.request.max.bytes`.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 100 << 20;

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::{Entry, Event, Expectations, History};
 
-/// The read limit for a history file. It exceeds the largest history that the lab records.
+/// The maximum size of a file of recorded events that is read. It exceeds the largest recording
+/// that the lab writes.
 const FILE_BYTES_MAX: u64 = 2 << 30;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 

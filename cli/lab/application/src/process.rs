@@ -1,5 +1,6 @@
-//! A command that runs in its own process group, so that signals also reach its children.
-//! Signals also go to the groups that its descendants have created, as `timeout` does.
+//! Runs a command in its own process group, so that signals also reach its children. Signals are
+//! also sent to any process groups that the command's descendants create, as the `timeout` program
+//! does.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -21,7 +22,8 @@ const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 pub struct Process {
     child: Child,
     groups: BTreeSet<i32>,
-    /// This channel closes once every process has closed the stdout and stderr pipe.
+    /// A channel that closes when the command's output has ended, that is, when the command and all
+    /// its descendants have closed their stdout and stderr.
     output: watch::Receiver<()>,
 }
 
@@ -35,7 +37,8 @@ impl Process {
         let groups = BTreeSet::from_iter(child.id().map(u32::cast_signed));
         let (copying, output) = watch::channel(());
         std::thread::spawn(move || {
-            // The application must not block on its output, even if the log cannot be written.
+            // Ignore errors in writing the log file, and keep draining the pipe, so that the
+            // application never blocks on its output.
             let _ = io::copy(&mut reader.by_ref().take(OUTPUT_BYTES_MAX), &mut log);
             let _ = io::copy(&mut reader, &mut io::sink());
             drop(copying);

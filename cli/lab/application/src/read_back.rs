@@ -101,7 +101,8 @@ async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), Re
 struct Reader {
     log: Log,
     position: i64,
-    /// The indexes of the records in each producer's open transaction.
+    /// For each producer ID with an open transaction, the indexes of that transaction's records in
+    /// `log.records`.
     open: BTreeMap<i64, Vec<usize>>,
 }
 

@@ -35,9 +35,11 @@ pub struct Progress {
     pub transactional_id: Option<String>,
     pub last_acknowledged_us: Option<u64>,
     pub last_fetched_us: Option<u64>,
-    /// When each topic last acknowledged a batch.
+    /// For each topic, the time of the latest acknowledgement of a batch that the application
+    /// produced.
     pub acknowledged_us: BTreeMap<String, u64>,
-    /// When a transaction last committed. 0 if one has begun but none has committed yet.
+    /// The time of the application's latest transaction commit. `Some(0)` if a transaction has
+    /// begun but none has committed yet.
     pub last_committed_us: Option<u64>,
     /// A (producer ID, topic) pair for each topic that an open transaction has written to.
     open_transactions: BTreeSet<(i64, String)>,
@@ -53,7 +55,7 @@ struct Position {
     input: i64,
     fetched: i64,
     fetched_us: u64,
-    /// The base offset of the application's last batch.
+    /// The base offset of the last batch that the application produced to this partition.
     produced: Option<i64>,
     committed: Option<i64>,
 }
@@ -76,8 +78,9 @@ impl Progress {
         self.open_transactions.iter().any(|it| it.1 == topic)
     }
 
-    /// Whether the application has stopped fetching, since `at_us`, a partition that still holds
-    /// unread records from its own producer. Only partitions with committed offsets count.
+    /// Whether the application's consumer is stalled on some partition: the partition has unread
+    /// records that the application itself produced, and has not been fetched since `at_us`. Only
+    /// partitions with committed offsets are considered.
     pub fn has_stalled_consumer(&self, at_us: u64) -> bool {
         let mut consumed = self.positions.values().filter(|it| it.committed.is_some());
         consumed.any(|it| it.produced >= Some(it.fetched) && it.fetched_us <= at_us)

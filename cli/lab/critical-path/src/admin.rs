@@ -13,7 +13,8 @@ pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
         Event::RequestForwarded { position, took_us } => Some((it, position, took_us)),
         _ => None,
     });
-    // Ignore responses just after the outage's start: they may precede it, given the clock error.
+    // Ignore responses within `CLOCK_ERROR_US` of the outage's start, because clock error means
+    // that they may have occurred before the outage.
     let mut completed = completed.filter(|(it, ..)| outage.from_us + CLOCK_ERROR_US < it.at_us);
     let Some((response, position, took_us)) = completed.next() else { return path.finish() };
     let commit = events.iter().filter_map(Commit::of).find(|it| it.position == position);

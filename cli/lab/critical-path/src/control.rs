@@ -1,4 +1,5 @@
-//! The controller steps of a critical path: election, generation of metadata records, and commit.
+//! Adds the controller's steps to an outage's critical path: its election, the generation of
+//! metadata records, and their commit.
 
 use recorder::{Cause, ControllerFailure, Epoch, Event, Position};
 
@@ -123,9 +124,9 @@ pub(crate) fn add_downtime(
     was_down
 }
 
-/// The config key of the raft election timeout, if its expiry triggered `vote`. The other triggers
-/// are a leadership transfer, which has no pre-vote, and a process exit, which is recorded as
-/// `ElectionStarted`.
+/// Returns the config key of the raft election timeout if that timeout triggered `vote`, and
+/// otherwise an empty list. The other possible triggers are a leadership transfer, which has no
+/// pre-vote, and the exit of the leader's process, which is recorded as `ElectionStarted`.
 fn election_timeout(events: &[Recorded], vote: &Recorded) -> &'static [&'static str] {
     let is_pre_vote = matches!(
         vote.event,

@@ -1,12 +1,13 @@
-//! Explains an outage from the servers' recorded events. Does no I/O.
+//! Explains an outage by deriving its critical path from the servers' recorded events. Does no I/O.
 //!
 //! The search starts at the event that ended the outage and follows its causes backwards: the
-//! leader change of that partition, the commit that carried it, the failure that the commit was
-//! for, and the election of the controller that made it. Events are linked by broker ids, epochs
-//! and metadata offsets. Each step of the path ends at an event. Time before a missing link is
-//! unexplained.
+//! partition's leader change, the metadata commit that contained the change, the failure that
+//! triggered the commit, and the election of the committing controller. Events are linked by broker
+//! ids, epochs and metadata offsets. Each step of the path ends at an event. If a cause cannot be
+//! found, the time before that point is reported as unexplained.
 //!
-//! `writes` and `admin` start the search, and `control` continues it among the controllers.
+//! The modules `writes` and `admin` start the search, and `control` continues it in the
+//! controllers' events.
 
 mod admin;
 mod control;

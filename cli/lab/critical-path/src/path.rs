@@ -60,7 +60,8 @@ impl Phase {
 pub struct Outage {
     /// When the fault was injected.
     pub fault_us: u64,
-    /// When the client began to wait. At a low send rate, that may be after the failover.
+    /// When the client's stall began. At a low send rate, the client may send its first blocked
+    /// request only after the failover.
     pub from_us: u64,
     pub to_us: u64,
 }
@@ -165,16 +166,16 @@ impl Builder {
         (from_us.saturating_sub(CLOCK_ERROR_US)..to_us).contains(&self.now_us)
     }
 
-    /// If the path has no steps yet, moves its start from the fault to the start of the client's
-    /// stall, because no event links the two.
+    /// If the critical path has no steps yet, makes it start when the client's stall began instead
+    /// of when the fault was injected. No recorded event then connects the stall to the fault.
     pub(crate) fn skip_unrelated(&mut self) {
         if self.steps.is_empty() {
             self.now_us = self.outage.from_us.clamp(self.now_us, self.outage.to_us);
         }
     }
 
-    /// Completes the path. The time from the last event to the client's success is `Unexplained`,
-    /// because no server can observe it.
+    /// Completes the critical path. The time from the last server event until the client's request
+    /// succeeded is attributed to `Unexplained`, because no server observes it.
     pub(crate) fn finish(mut self) -> Path {
         self.skip_unrelated();
         self.step(Phase::Unexplained, self.outage.to_us, &"client", &"made progress again", &[]);

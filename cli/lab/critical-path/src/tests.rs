@@ -33,8 +33,9 @@ fn commit(at_ms: u64, cause: Cause) -> (u64, Server, Event) {
     (at_ms + 5, CONTROLLER, event)
 }
 
-/// The events of a leader or ISR change that takes 1 ms to decide, 4 to commit and 5 to publish.
-/// The first member of an ISR is the leader.
+/// Builds the events of a leader or ISR change. Generating its metadata records takes 1 ms,
+/// committing them 4 ms and publishing them 5 ms. `before` and `after` are ISRs, each with the
+/// leader first.
 fn change(at_ms: u64, cause: Cause, before: &[i32], after: &[i32]) -> Events {
     let [before, after] = [before, after].map(|isr| LeaderState {
         leader: isr.first().copied(),
@@ -153,7 +154,8 @@ fn only_events_before_the_end_of_the_outage_count() {
     let events =
         recording(&[change(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]), write(400)]);
     assert_eq!(phases(&of_writes(&events, &partition(), outage(40, 50))), [(Unexplained, 10)]);
-    // Failure detection is on the path even if the client began to wait only after the failover.
+    // The critical path must include failure detection even if the client's stall began only after
+    // the failover.
     assert_eq!(of_writes(&events, &partition(), outage(399, 403)).us(Detect), 100_000);
 }
 

@@ -6,7 +6,8 @@ use crate::control::{Commit, ZOOKEEPER_SESSION, add_downtime, add_election};
 use crate::path::{Builder, Outage, Path, Phase};
 use crate::recording::{CLOCK_ERROR_US, Recorded, Server, of_server};
 
-/// A `PartitionChanged` event that may have let blocked writes through.
+/// A leader or ISR change (a `PartitionChanged` event) that may have unblocked a partition's
+/// writes.
 struct Change<'a> {
     recorded: &'a Recorded,
     position: Position,
@@ -30,8 +31,8 @@ pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -
     let append = progress.iter().find(|it| matches!(it.event, Event::FirstAppend { .. }));
     let advances =
         progress.iter().filter(|it| matches!(it.event, Event::HighWatermarkAdvanced { .. }));
-    // Leave the stall unexplained if the partition had already committed new records after the
-    // failover when the stall began.
+    // Leave the stall unexplained if it began after the partition had recovered, that is, after new
+    // records had been committed following the failover.
     let has_recovered = |it: &&Recorded| {
         append.is_some_and(|append| append.at_us <= it.at_us)
             && it.at_us + CLOCK_ERROR_US < outage.from_us
@@ -106,8 +107,8 @@ impl<'a> Change<'a> {
             Event::MetadataApplied { position, .. } => Some((position, it.at_us)),
             _ => None,
         });
-        // Consider every controller commit since the broker's previous metadata update, because one
-        // update can contain several.
+        // Search all controller commits since the broker's previous metadata update for the cause
+        // of this change, because one update can contain several commits.
         let previous = applied.clone().map(|(it, _)| it).rfind(|it| *it < position);
         let commits = events.iter().filter_map(Commit::of);
         let commits = commits.filter(|it| previous < Some(it.position) && it.position <= position);
@@ -128,8 +129,9 @@ impl<'a> Change<'a> {
             }
             None => Phase::Unexplained,
         };
-        // End the step at the partition's next event on this broker, or earlier if the broker has
-        // applied the whole metadata update: its Metadata responses then name the new leader.
+        // End the metadata propagation step at the earlier of two times: the partition's next event
+        // on this broker, or the broker's completion of the metadata update. After that update, the
+        // broker's Metadata responses name the new leader.
         let published = applied.clone().find(|(it, _)| *it == position);
         let served = of_server(events, leader, u64::MAX).find(|it| {
             self.recorded.at_us < it.at_us

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use libc::{c_int, c_void, clockid_t, pthread_cond_t, pthread_mutex_t, timespec, timeval};
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// A deadline above this value is wall clock time, not monotonic time: no machine has an uptime of
-/// 31 years.
+/// The threshold that tells wall clock deadlines from monotonic ones, in seconds (about 31 years).
+/// A monotonic clock counts uptime, so it never exceeds this value.
 const UPTIME_MAX_S: i64 = 1_000_000_000;
 
 #[repr(C)]
@@ -50,8 +50,8 @@ fn map_file() -> Option<&'static Skew> {
         File::options().read(true).write(true).create(true).truncate(false).open(path).ok()?;
     file.set_len(size_of::<Skew>() as u64).ok()?;
     let access = libc::PROT_READ | libc::PROT_WRITE;
-    // SAFETY: the mapping is aligned, lies within the file, and is never removed. All bytes are a
-    // valid `Skew`.
+    // SAFETY: the mapping is aligned, lies within the file, and is never unmapped. Any bit pattern
+    // is a valid `Skew`.
     unsafe {
         let memory = libc::mmap(
             std::ptr::null_mut(),
@@ -84,7 +84,8 @@ fn shifted(time: timespec, ms: i64) -> timespec {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
-    // SAFETY: the caller passes a writable pointer, which a successful call has filled.
+    // SAFETY: the caller guarantees that `time` is writable. It is read only after a successful
+    // call has initialized it.
     unsafe {
         let result = match ORIGINAL.get() {
             Some(original) => original(clock, time),
@@ -119,15 +120,17 @@ unsafe extern "C" {
     ) -> c_int;
 }
 
-/// Removes the skew from a wall clock deadline, because the kernel compares it with the true time.
-/// Otherwise a timer whose clock is behind would spin.
+/// Overrides libc's `pthread_cond_timedwait` to remove the injected skew from a wall clock
+/// deadline, because the kernel compares the deadline with the true time. Otherwise a process whose
+/// clock is set back would time out immediately and busy-loop.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pthread_cond_timedwait(
     condition: *mut pthread_cond_t,
     mutex: *mut pthread_mutex_t,
     deadline: *const timespec,
 ) -> c_int {
-    // SAFETY: both functions require the same of their pointers.
+    // SAFETY: `pthread_cond_clockwait` has the same requirements for its pointers as
+    // `pthread_cond_timedwait`, and the caller guarantees those.
     unsafe {
         match (*deadline).tv_sec > UPTIME_MAX_S {
             true => pthread_cond_clockwait(

@@ -66,7 +66,8 @@ enum Operation {
 }
 
 impl Disk {
-    /// The faulty disk, if this descriptor refers to a file on it.
+    /// Returns the disk that is under fault injection if `descriptor` refers to a file on that
+    /// disk, and `None` otherwise.
     fn of(descriptor: c_int) -> Option<&'static Self> {
         let disk = DISK.as_ref()?;
         // Skip sockets and pipes first: the `readlink` below costs more than a socket write.
@@ -147,7 +148,8 @@ fn write_to(descriptor: c_int, write: impl FnOnce() -> c_long) -> c_long {
         if let Err(error) = disk.meet(Operation::Write) {
             return refused(error);
         }
-        // Data that predates the first write counts as synced.
+        // On the first write to a file, record its existing length as synced, so that older data
+        // survives a simulated power failure.
         if synced(descriptor).is_none()
             && let Some(length) = length(descriptor)
         {
@@ -162,7 +164,8 @@ fn sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
     if let Err(error) = disk.meet(Operation::Sync) {
         return refused(error);
     }
-    // Read the length first, because the sync may not cover concurrent writes.
+    // Read the file's length before the sync, because data that is appended during the sync may not
+    // be made durable by it.
     let length = length(descriptor);
     let result = sync();
     if let Some(length) = length.filter(|_| result == 0) {
@@ -174,7 +177,8 @@ fn sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
 fn cut(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
     let Some(disk) = Disk::of(descriptor) else { return cut() };
     if let Err(error) = disk.meet(Operation::Write)
-        // Truncation frees space, so it succeeds on a full disk.
+        // Ignore the simulated disk-full error, because truncation frees space and succeeds on a
+        // full disk.
         && error != libc::ENOSPC
     {
         return refused(error);

@@ -1,4 +1,5 @@
-//! Redirects connections to the lab's proxies, for servers that have no setting for that.
+//! Redirects a server's outgoing connections to the lab's fault injection proxies, for servers that
+//! cannot be configured to use a proxy.
 //!
 //! Each line of the file `NETWORK_ROUTES_FILE` has a loopback port, a space, and the port of its
 //! proxy.
@@ -26,8 +27,8 @@ fn route(port: u16, is_loopback: bool) -> u16 {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn connect(socket: c_int, address: *const sockaddr, length: socklen_t) -> c_int {
-    // SAFETY: the caller passes `length` readable bytes, and each read is of exactly that size or
-    // of the family.
+    // SAFETY: the caller guarantees that `address` points to `length` readable bytes. The code
+    // reads only the address family field, or a struct of exactly `length` bytes.
     unsafe {
         let call = |address: *const sockaddr| {
             libc::syscall(libc::SYS_connect, socket, address, length) as c_int

@@ -1,5 +1,5 @@
 //! Checks a history (the recorded sends and polls) for lost, duplicated, reordered and phantom
-//! records.
+//! (read but never produced) records.
 //!
 //! The rules follow published consistency tests of Kafka-like systems, and run in linear passes:
 //! reconstruct each partition's log (`versions`), compare the records sent with those read, check
@@ -52,8 +52,8 @@ fn find_lost(
     verdict: &mut Verdict,
 ) {
     let log_starts = history.log_starts();
-    // Find the highest log position that consumers certainly read in each partition. For a
-    // duplicated record, use the position of its first copy.
+    // For each partition, find the highest position in the reconstructed log that a consumer is
+    // known to have read. For a duplicated record, use the position of its first occurrence.
     let bounds: Vec<Option<u32>> = keys
         .iter()
         .map(|key| key.values.values().filter(|version| version.read).filter_map(|v| v.first).max())
@@ -176,8 +176,7 @@ fn follow_sends(
     }
     for send in operation.sends() {
         let versions = &keys[send.key as usize];
-        // Skip a send with an unknown log position, and compare the next send with the one before
-        // it.
+        // A send whose position in the log is unknown cannot be checked for reordering, so skip it.
         let Some(to) = versions.place(send.value) else { continue };
         let before = sent.insert(send.key, send.value);
         if let Some(before) = before

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-/// Edges from a node to those that depend on it.
+/// A dependency graph of operations: maps each operation to the operations that depend on it.
 pub(super) type Graph = HashMap<u32, Vec<u32>>;
 
 /// The strongly connected components with more than one node (iterative Tarjan's algorithm).
@@ -42,7 +42,8 @@ impl Search {
     }
 
     fn from(&mut self, root: u32, graph: &Graph) {
-        // The path from the root: each node and how many of its edges were followed.
+        // The depth-first search stack. Each entry is a node and the number of its edges that have
+        // been followed.
         let mut path = vec![(root, 0)];
         self.enter(root);
         while let Some((node, followed)) = path.last_mut() {

@@ -21,13 +21,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Action, History, Operation, Outcome, Poll, Send, Span, Step};
 
-/// Why a history could not be read or written.
+/// An error in reading or writing a file of recorded client operations.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryFileError {
     /// An IO error.
     #[error("cannot read or write the history: {0}")]
     Io(#[from] std::io::Error),
-    /// A line is not an operation: fix or remove it.
+    /// A line of the file cannot be parsed as a client operation.
     #[error("line {line} of the history is not a valid operation: {reason}")]
     Malformed {
         /// The line number, starting at 1.
@@ -84,7 +84,7 @@ struct OperationForm {
     received_us: Option<u64>,
 }
 
-/// Writes a history, one operation a line.
+/// Writes the recorded client operations as JSON, one operation per line.
 pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileError> {
     let send_form = |send: &Send| (history.name(send.key).to_owned(), send.offset, send.value);
     let poll_form = |polls: &[Poll]| -> PollForm {
@@ -145,7 +145,7 @@ pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileE
     Ok(())
 }
 
-/// Reads a history; empty lines are skipped.
+/// Reads recorded client operations, one JSON object per line. Skips empty lines.
 pub fn read(from: impl BufRead) -> Result<History, HistoryFileError> {
     let mut history = History::new();
     for (index, line) in from.lines().enumerate() {

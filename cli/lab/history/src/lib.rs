@@ -1,8 +1,10 @@
-//! A history: the client operations of a run and their results. It is the checker's only input.
+//! Defines a history: the client operations of a test run and their results. It is the consistency
+//! checker's only input.
 //!
-//! It holds only completed operations. Those of one process are in the order in which it issued
-//! them; the order between processes has no meaning. Values are unique within a key (a topic
-//! partition): the workload guarantees this, and the checker relies on it.
+//! A history holds only completed operations. The operations of one process (a producer or
+//! consumer) are in the order in which it issued them; the order between processes has no meaning.
+//! Record values are unique within a key (a topic partition): the workload guarantees this, and the
+//! checker relies on it.
 
 mod checker;
 mod cycles;
@@ -25,8 +27,8 @@ pub type Key = u32;
 /// A record's value, unique within its partition.
 pub type Value = u64;
 
-/// Whether an operation took place. A send that timed out is `Info`, never `Fail`: it may still be
-/// appended.
+/// Whether a client operation took effect. A send that timed out is `Info` (unknown), never `Fail`,
+/// because the broker may still append the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// The operation succeeded.
@@ -51,7 +53,7 @@ pub enum FinalRead {
 /// One record produced to one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Send {
-    /// The topic partition, as an index into the history's partition names.
+    /// The topic partition, as an index into the partition names of the [`History`].
     pub key: Key,
     /// The acknowledged offset, if any.
     pub offset: Option<i64>,
@@ -72,8 +74,8 @@ pub struct Poll {
     pub received_us: Option<u64>,
 }
 
-/// When a request was first sent, and when its response arrived. All times of a history are from
-/// one clock.
+/// The interval from the first send of a request until its response arrived. All recorded times
+/// come from a single clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Span {
     /// A lower bound on the time at which the request was first sent.
@@ -104,12 +106,14 @@ pub enum Action {
     Poll(Vec<Poll>),
     /// A consumer polled once, with `read_uncommitted`.
     PollUncommitted(Vec<Poll>),
-    /// A producer was initialized with this transactional id, which fences earlier producers.
+    /// A producer was initialized with this transactional id, which fences earlier producers with
+    /// the same id.
     Init(Box<str>, Span),
     /// A client listed the last stable offset of a partition.
     StableOffset(Key, i64, Span),
-    /// A client listed a partition's offsets after all faults, producers and transaction timeouts
-    /// had ended.
+    /// A client queried a partition's last stable offset and high watermark at the end of the run,
+    /// when no transaction should remain open: all faults had ended, all producers had stopped, and
+    /// all transaction timeouts had passed.
     Settled {
         /// The topic partition, as an index into the history's partition names.
         key: Key,
@@ -123,10 +127,11 @@ pub enum Action {
     LogStart(Key, i64),
     /// A producer ran a transaction.
     Transaction(Vec<Step>),
-    /// A consumer assigned partitions manually. Those that it already had keep their positions.
+    /// A consumer was manually assigned these partitions. It keeps its position in any partition
+    /// that was already assigned to it.
     Assign(Vec<Key>),
-    /// The group assigned these partitions to a member, which may now reread records, or skip those
-    /// that another member read.
+    /// The consumer group assigned these partitions to a member. The member's position may then
+    /// jump: it may reread records, or skip records that another member has read.
     Subscribe(Vec<Key>),
 }
 

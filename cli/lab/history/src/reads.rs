@@ -1,8 +1,8 @@
-//! Checks that each consumer reads in offset order, and that neither a consumer nor the group
-//! leaves a record out.
+//! Checks that each consumer reads in offset order, and that neither a consumer nor the consumer
+//! group skips a record.
 //!
-//! All processes that subscribe count as one group. It must receive every record between its first
-//! and its last.
+//! All subscribing consumers count as one group. Together they must receive every record between
+//! the first and the last record that the group received.
 
 use std::collections::HashMap;
 
@@ -20,11 +20,11 @@ struct Consumer {
 struct Log<'a> {
     name: &'a str,
     versions: &'a KeyVersions,
-    /// The sorted log positions of the records that a consumer must not skip. Omits records that no
-    /// consumer read, which are reported as lost instead.
+    /// The sorted log positions of the records that a consumer must not skip. Records that no
+    /// consumer read are excluded, because they are reported as lost instead.
     required: Vec<usize>,
-    /// For each record of the log, whether a group member received it or was already reported for
-    /// skipping it.
+    /// For each record of the log, true if a group member received it, or if skipping it has
+    /// already been reported as an anomaly.
     delivered: Vec<bool>,
 }
 
@@ -82,8 +82,9 @@ fn follow(
         let log = &mut logs[poll.key as usize];
         let earlier_poll = within.get(&poll.key).copied();
         let mut previous = earlier_poll.or_else(|| consumer.places.get(&poll.key).copied());
-        // Allow a group member's position to jump between two recorded operations. Within one
-        // operation, allow a jump only after a rebalance.
+        // Decide whether the consumer's position may move backwards or skip records at this poll.
+        // That is allowed after a rebalance, and on a group member's first poll of the partition in
+        // each recorded operation.
         let mut may_jump = poll.rebalanced || (earlier_poll.is_none() && consumer.subscribed);
         for (offset, value) in &poll.records {
             let to = log.versions.place_of_offset(*offset);

@@ -1,9 +1,9 @@
 //! Checks the transaction guarantees that depend on recorded times or offsets: isolation, fencing,
 //! exactly-once processing and progress.
 //!
-//! The check for lost records covers atomicity: once any record of a transaction is read, its
-//! missing records are reported as lost. A commit becomes visible at a different moment in each
-//! partition, so partitions are compared only after the final read of the whole topic.
+//! Atomicity is covered by the check for lost records: once any record of a transaction is read,
+//! its missing records are reported as lost. That comparison is made only after the final read of
+//! the whole topic, because a commit becomes visible at a different moment in each partition.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -43,8 +43,9 @@ fn find_early_reads(history: &History, keys: &[KeyVersions], verdict: &mut Verdi
     }
 }
 
-/// Finds commits by fenced producers. A producer is fenced by an initialization of the same
-/// transactional id that starts after its own has completed.
+/// Finds transactions that were committed by a fenced producer. A producer counts as fenced once
+/// another producer with the same transactional id has initialized. The second initialization must
+/// have started after the first one completed.
 fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
     let mut inits: HashMap<&str, Vec<Span>> = HashMap::new();
     for operation in history.operations() {
@@ -131,9 +132,9 @@ fn find_inexact_processing(
 }
 
 fn check_stable_offsets(history: &History, verdict: &mut Verdict) {
-    // Collect the start and end of each last stable offset lookup as (time, is response, partition,
-    // offset). Requests sort before responses of the same time, so such lookups count as
-    // concurrent.
+    // Build a timeline of the last stable offset lookups, with one (time, is_response, partition,
+    // offset) entry for each request and each response. At equal times, requests sort before
+    // responses, so that the two lookups are treated as concurrent.
     let mut events = Vec::new();
     for operation in history.operations().iter().filter(|it| it.outcome == Outcome::Ok) {
         match operation.action {

@@ -1,4 +1,5 @@
-//! The checker's findings, with counts and the first examples.
+//! The anomalies that the consistency checker found, with a count and the first examples of each
+//! kind.
 
 use std::fmt;
 
@@ -31,7 +32,7 @@ impl Finding {
 /// The maximum number of missing records that are listed individually.
 const MISSING_MAX: usize = 1000;
 
-/// A record that must be in the log and is not.
+/// A lost record: one that was acknowledged or committed but is missing from the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Missing {
     /// The partition name, such as `orders-0`.
@@ -64,12 +65,14 @@ pub struct Verdict {
     pub unknown: u64,
     /// Values whose send certainly failed.
     pub failed: u64,
-    /// Records that polls returned, repeats included.
+    /// The total number of records that consumers' polls returned. A record that was read several
+    /// times counts each time.
     pub records_read: u64,
     /// The number of distinct values that successful `read_committed` polls returned.
     pub values_read: u64,
 
-    /// Values that must be in the log and are not.
+    /// Lost records: record values that were acknowledged or committed but are missing from the
+    /// log.
     pub lost: Finding,
     /// The first `MISSING_MAX` lost records.
     #[serde(skip)]
@@ -79,16 +82,18 @@ pub struct Verdict {
     /// Ordering violations: a producer's records out of send order, or a consumer that moved
     /// backwards.
     pub reordered: Finding,
-    /// Values that were read but never produced.
+    /// Phantom records: record values that a consumer read but no producer sent.
     pub phantom: Finding,
     /// Offsets that held different values at different times or for different clients.
     pub inconsistent: Finding,
-    /// Values read although their send certainly failed.
+    /// Aborted reads: record values that a consumer read although their send or transaction
+    /// definitely failed.
     pub aborted_read: Finding,
-    /// Readers that jumped over records of the log, and ranges of records that no member of the
-    /// group received.
+    /// Skipped records: cases in which a consumer jumped over records of the log, or no member of
+    /// the consumer group received a range of records.
     pub skipped: Finding,
-    /// Values read before their commit was requested, by their own transaction or by a consumer.
+    /// Record values that were read before their transaction's commit was requested, either by that
+    /// transaction or by another consumer.
     pub precommitted_read: Finding,
     /// Cycles of transactions that read each other's writes.
     pub circular: Finding,
@@ -96,9 +101,10 @@ pub struct Verdict {
     pub fenced_commit: Finding,
     /// Input records that more than one committed transaction of a group consumed.
     pub reprocessed: Finding,
-    /// Input records that a group moved past although no committed transaction consumed them.
+    /// Input records that a consumer group skipped: its position moved past them, but no committed
+    /// transaction consumed them.
     pub unprocessed: Finding,
-    /// Last stable offsets that were lower than an earlier one.
+    /// Cases in which a partition's last stable offset moved backwards between two lookups.
     pub stable_offset_regression: Finding,
     /// Partitions in which a transaction stayed open beyond its timeout.
     pub hanging_transaction: Finding,
@@ -106,12 +112,13 @@ pub struct Verdict {
     /// Acknowledged records that no consumer received. They also count as `lost` if the whole topic
     /// was read back at the end.
     pub unseen: Finding,
-    /// Records that a group's member read again after a change of its assignment. Allowed.
+    /// Records that a consumer group member read again after a rebalance. This is not a violation.
     pub redelivered: Finding,
     /// Group members that skipped ahead to another member's committed offset. This is not a
     /// violation.
     pub group_skipped: Finding,
-    /// Write-only dependency cycles. Allowed, because Kafka does not isolate writes.
+    /// Cycles of transactions whose writes are interleaved in conflicting orders. This is not a
+    /// violation, because Kafka does not isolate the writes of concurrent transactions.
     pub write_cycle: Finding,
 }
 

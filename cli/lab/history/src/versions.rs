@@ -8,8 +8,8 @@ use std::collections::HashMap;
 
 use super::{Action, FinalRead, History, Key, Operation, Outcome, Value, Verdict};
 
-/// The offsets and log positions at which one record value was observed in a partition, and the
-/// operations that wrote and read it.
+/// What the clients observed about one record value in a partition: its offsets, its positions in
+/// the reconstructed log, and the operations that wrote and read it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Version {
     /// The operation that produced the value, as an index into the history.
@@ -30,8 +30,9 @@ pub(super) struct Version {
     /// The position of this record value's last occurrence in the reconstructed log, as an index
     /// into `KeyVersions::slots`.
     pub last: u32,
-    /// The record value's first position in the reconstructed log (`KeyVersions::order`). `None` if
-    /// its offset is unknown, or that log holds a conflicting value there.
+    /// The index of the record value's first occurrence in the reconstructed log
+    /// (`KeyVersions::order`). `None` if the value's offset is unknown, or if `order` holds a
+    /// conflicting value at that offset.
     pub place: Option<u32>,
 }
 
@@ -44,8 +45,8 @@ pub(super) struct KeyVersions {
     /// The observed offsets in ascending order, with the same indexes as `order`.
     pub slots: Vec<Slot>,
     evidence: Vec<(i64, Value)>,
-    /// The length of the sorted prefix of `evidence` that holds the (offset, value) pairs from
-    /// consumer polls.
+    /// The number of (offset, value) pairs at the start of `evidence` that came from consumer
+    /// polls. This prefix is sorted, so that it can be binary searched.
     polled: usize,
 }
 
@@ -75,7 +76,8 @@ impl KeyVersions {
 
     fn saw(&mut self, offset: i64, value: Value) -> &mut Version {
         let version = self.values.entry(value).or_default();
-        // Skip repeated observations, which are common because many consumers read each record.
+        // Do not store the same (offset, value) pair again. Repeats are common, because many
+        // consumers read each record.
         if version.offset != Some(offset) {
             version.offset.get_or_insert(offset);
             self.evidence.push((offset, value));
@@ -88,9 +90,9 @@ impl KeyVersions {
         self.polled = self.evidence.len();
     }
 
-    /// Detects an acknowledgement with a wrong offset. If the polls prove that `value` is not at
-    /// `offset`, returns the offset where it was read. `was_reached` means that the final read of
-    /// the partition covered `offset`.
+    /// Detects an acknowledgement with a wrong offset. If the consumers' polls prove that `value`
+    /// is not at its acknowledged `offset`, returns the offset at which it was read. `was_reached`
+    /// is true if the end-of-run read of the partition covered `offset`.
     fn read_elsewhere(&self, offset: i64, value: Value, was_reached: bool) -> Option<i64> {
         let version = self.values.get(&value).filter(|it| it.reader.is_some())?;
         let read = version.offset.filter(|it| *it != offset)?;
@@ -137,8 +139,8 @@ impl KeyVersions {
     }
 }
 
-/// Reconstructs the log of every partition, and adds duplicates and offset conflicts to the
-/// verdict.
+/// Reconstructs the log of every partition from the recorded client operations. Adds the duplicates
+/// and offset conflicts that it finds to `verdict`.
 pub(super) fn versions(
     history: &History,
     final_read: FinalRead,
@@ -186,8 +188,8 @@ pub(super) fn versions(
     keys
 }
 
-/// The ID of the consumer that read the whole topic at the end. A record that this consumer missed
-/// counts as lost, even if it was read earlier.
+/// The ID of the consumer that read the whole topic at the end of the run. A record that this
+/// consumer did not receive counts as lost, even if another consumer read it earlier.
 fn last_reader(history: &History) -> Option<u32> {
     let reads = |operation: &&Operation| {
         matches!(operation.action, Action::Poll(_) | Action::Assign(_) | Action::Subscribe(_))

@@ -1,4 +1,5 @@
-//! Tests each rule of the checker with a small history file and its expected violations.
+//! Tests each rule of the consistency checker with a small file of client operations and its
+//! expected violations.
 
 use history::{FinalRead, Judgement, Verdict};
 
@@ -323,8 +324,8 @@ fn a_fenced_producer_must_not_commit() {
 {"process":0,"outcome":"ok","transaction":[{"send":["x",0,1]},{"commit":50}]}
 {"process":1,"outcome":"ok","init":["a",{"from_us":30,"to_us":40}]}"#;
     finds(text, &["fenced_commit"]);
-    // A commit is legal if the second producer's initialization overlaps the first producer's
-    // initialization or commit.
+    // The first producer's commit is not a violation if the second producer's initialization
+    // overlaps in time with the first producer's initialization, or with that commit.
     finds(&text.replace("30", "15"), &[]);
     finds(&text.replace("40", "55"), &[]);
 }

@@ -1,5 +1,5 @@
-//! Tests the checker: it must find every anomaly injected into a clean history, and pass clean
-//! ones.
+//! Tests the consistency checker on generated histories (recorded client operations). It must pass
+//! a valid history, and find every anomaly that is injected into one.
 
 use history::{
     Action, FinalRead, History, Judgement, Operation, Outcome, Poll, Send, Verdict, check,
@@ -22,8 +22,8 @@ fn operation(process: u32, outcome: Outcome, action: Action) -> Operation {
     Operation { process, outcome, action }
 }
 
-/// A valid history: producers take turns, then each consumer reads everything in polls of random
-/// size.
+/// Generates client operations without anomalies: producers send in round-robin order, then each
+/// consumer reads everything in polls of random size.
 fn clean(random: &mut StdRng) -> History {
     let mut history = History::new();
     let keys: Vec<u32> = (0..KEYS).map(|key| history.key(&format!("orders-{key}"))).collect();
@@ -80,13 +80,13 @@ fn anywhere(random: &mut StdRng) -> (u32, i64) {
 type Plant = fn(&mut History, &mut StdRng);
 type Found = fn(&Verdict) -> u64;
 
-/// An acknowledged record is missing from every poll.
+/// Simulates a lost record by removing an acknowledged record from every poll.
 fn lose(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     records_of(history, key).for_each(|records| records.retain(|record| record.0 != offset));
 }
 
-/// The acknowledged tail of a partition was truncated.
+/// Simulates log truncation by removing a partition's last acknowledged records from every poll.
 fn lose_the_tail(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     records_of(history, key).for_each(|records| records.retain(|record| record.0 < offset));
@@ -104,7 +104,8 @@ fn lose_what_was_read(history: &mut History, random: &mut StdRng) {
     }
 }
 
-/// An offset was given to another record after a change of leader.
+/// Simulates a leader change that overwrites an acknowledged record: every poll returns a different
+/// record at that offset.
 fn replace(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     let other = Send { key, offset: None, value: 1_000_000 };
@@ -114,7 +115,7 @@ fn replace(history: &mut History, random: &mut StdRng) {
     }
 }
 
-/// A resent record was appended twice.
+/// Simulates a producer retry that appends a record twice.
 fn duplicate(history: &mut History, random: &mut StdRng) {
     let (key, _) = anywhere(random);
     let offset = random.random_range(0..RECORDS_PER_KEY);
@@ -125,7 +126,7 @@ fn duplicate(history: &mut History, random: &mut StdRng) {
     }
 }
 
-/// One reader misses one record that the others read.
+/// Makes one consumer skip a record that the other consumers read.
 fn skip_one(history: &mut History, random: &mut StdRng) {
     skip_in(READERS, history, random);
 }
@@ -146,7 +147,7 @@ fn skip_in(readers: u32, history: &mut History, random: &mut StdRng) {
     });
 }
 
-/// One reader gets three records again.
+/// Makes one consumer receive three records a second time.
 fn read_again(history: &mut History, random: &mut StdRng) {
     let (key, _) = anywhere(random);
     let reader = FIRST_READER + random.random_range(0..READERS);
@@ -165,13 +166,14 @@ fn read_again(history: &mut History, random: &mut StdRng) {
     polls[chosen].records.splice(0..0, again);
 }
 
-/// A record is read whose send certainly failed.
+/// Simulates an aborted read: consumers receive a record whose send definitely failed.
 fn abort(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     send_of(history, value_at(key, offset)).outcome = Outcome::Fail;
 }
 
-/// Every consumer sees two adjacent records swapped, but the acknowledged offsets are unchanged.
+/// Swaps two adjacent records in every consumer's polls, but leaves their acknowledged offsets
+/// unchanged.
 fn swap(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     for record in records_of(history, key).flatten() {
@@ -183,7 +185,8 @@ fn swap(history: &mut History, random: &mut StdRng) {
     }
 }
 
-/// Two records of one producer landed in the wrong order, in the log and in the acknowledgements.
+/// Swaps two records of one producer, both in the log and in the acknowledgements, so that they are
+/// stored out of send order.
 fn reorder(history: &mut History, random: &mut StdRng) {
     let key = random.random_range(0..KEYS);
     let early = random.random_range(0..RECORDS_PER_KEY - PRODUCERS);
@@ -216,7 +219,7 @@ fn reorder(history: &mut History, random: &mut StdRng) {
     }
 }
 
-/// A record is read that was never produced.
+/// Makes consumers read a record that was never produced.
 fn invent(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     let reader = FIRST_READER + random.random_range(0..READERS);
@@ -229,7 +232,7 @@ fn invent(history: &mut History, random: &mut StdRng) {
     }
 }
 
-/// A record landed in another partition than the acknowledged one.
+/// Moves a record to a partition other than the one for which it was acknowledged.
 fn misplace(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     lose_at(history, key, offset);
@@ -245,7 +248,7 @@ fn lose_at(history: &mut History, key: u32, offset: i64) {
     records_of(history, key).for_each(|records| records.retain(|record| record.0 != offset));
 }
 
-/// An acknowledgement named the wrong offset.
+/// Changes one acknowledgement so that it reports the wrong offset.
 fn lie_about_the_offset(history: &mut History, random: &mut StdRng) {
     let (key, offset) = anywhere(random);
     let Action::Send(send) = &mut send_of(history, value_at(key, offset)).action else {
@@ -254,14 +257,14 @@ fn lie_about_the_offset(history: &mut History, random: &mut StdRng) {
     send.offset = Some(offset + random.random_range(1..20));
 }
 
-/// A record that was never produced follows the last one.
+/// Appends a record that was never produced after a partition's last record.
 fn append_a_phantom(history: &mut History, random: &mut StdRng) {
     let (key, _) = anywhere(random);
     records_of(history, key).last().unwrap().push((RECORDS_PER_KEY, 7_777_777));
 }
 
-/// After a rebalance, a partition's new consumer starts `distance` offsets after the old one's
-/// position.
+/// Simulates a rebalance after which a partition's new consumer starts `distance` offsets past the
+/// previous consumer's position.
 fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
     let (key, offset) = anywhere(random);
     for (member, offsets) in [(60, 0..offset), (61, offset + distance..RECORDS_PER_KEY)] {
@@ -272,8 +275,8 @@ fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
     }
 }
 
-/// Simulates retention that deletes a partition's first records, including `excess` records at or
-/// above the reported log start offset.
+/// Simulates retention by deleting a partition's first records. The last `excess` deleted records
+/// are at or above the reported log start offset, so they must count as lost.
 fn expire(history: &mut History, random: &mut StdRng, excess: i64) {
     let (key, offset) = anywhere(random);
     records_of(history, key).for_each(|records| records.retain(|record| record.0 >= offset));

@@ -17,9 +17,10 @@ pub struct Application {
     pub topics: Vec<String>,
     /// The application's input topic, which the lab fills with test records.
     pub input: Option<String>,
-    /// The value of each input record, in which `{n}` is its number.
+    /// The template for the value of each input record. `{n}` is replaced with the record's number.
     pub input_value: Option<String>,
-    /// The topic that must get one record for each input record, with the same key.
+    /// The application's output topic. The application must write one record to it for each input
+    /// record, with the same key.
     pub output: Option<String>,
     /// A shell command that checks the application's side effects outside Kafka.
     pub verify: Option<String>,
@@ -30,8 +31,8 @@ pub struct Application {
     pub port: u16,
     /// The simulated region in which the application runs.
     pub region: Option<String>,
-    /// The timeout for each of the application's startup, its catch-up after the faults, and
-    /// `verify`.
+    /// The timeout in seconds that applies separately to the application's startup, to its catch-up
+    /// after the faults, and to the `verify` command.
     #[serde(deserialize_with = "some_within::<_, 1, 3600>")]
     pub timeout_s: Option<u32>,
 }

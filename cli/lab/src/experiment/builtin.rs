@@ -81,8 +81,8 @@ pub const CAMPAIGNS: &[(&str, u32)] = &[
     ("bridge", 10),
     ("leader-alone", 10),
     ("controller-cut", 10),
-    // Run 55 times to get 50 pass or fail results. A few runs are inconclusive, because one random
-    // fault stops the server that another should hit.
+    // Run this experiment 55 times to get 50 conclusive results. A few runs are inconclusive,
+    // because one randomly chosen fault stops the server that another fault targets.
     ("random", 55),
     ("everything", 20),
     ("mode-switch", 10),
@@ -147,7 +147,8 @@ mod tests {
             let read = Experiment::parse("mine.toml", text);
             read.unwrap_or_else(|error| panic!("{error}\n{text}"))
         };
-        // Each commented-out setting must parse when enabled on its own.
+        // Check that the template still parses when any one of its commented-out settings is
+        // uncommented.
         let is_setting = |line: &&str| {
             let key = line.strip_prefix("# ").and_then(|line| line.split_once(" = "));
             key.is_some_and(|(key, _)| key.chars().all(|it| it == '_' || it.is_ascii_lowercase()))
@@ -157,7 +158,8 @@ mod tests {
         for line in settings {
             parse(&TEMPLATE.replace(line, &line[2..]));
         }
-        // Each fault action that the template's comments list must parse, with its listed settings.
+        // The template's comments list the fault actions with example settings. Check that each
+        // action parses with those settings.
         let (before, fault) = TEMPLATE.split_once("kill = \"leader 0\"\n").unwrap();
         let acts = before.lines().filter_map(|line| line.strip_prefix("#   "));
         let acts = acts.filter(|line| line.starts_with(|it: char| it.is_ascii_lowercase()));
@@ -180,7 +182,7 @@ mod tests {
             count += 1;
         }
         assert!(count > 11, "{count} acts");
-        // Each fault target that the template's comments quote must parse.
+        // The template's comments list the fault targets in quotes. Check that each of them parses.
         let (_, whom) = before.rsplit_once("Targets are resolved").unwrap();
         let whom: Vec<&str> = whom.split('"').skip(1).step_by(2).collect();
         assert!(whom.len() > 9, "{whom:?}");

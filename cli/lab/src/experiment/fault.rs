@@ -23,7 +23,8 @@ pub struct Fault {
     pub from: Vec<FaultTarget>,
     /// How long until the fault is healed.
     pub lasts: Lasting,
-    /// Delays the fault until an ongoing mode switch has reached this step.
+    /// If set, the fault is delayed until a switch between ZooKeeper mode and raft mode has reached
+    /// this step.
     pub during: Option<SwitchStep>,
     /// Whether the fault is a brief stall that should cause no failover and not count as an outage.
     pub transient: bool,
@@ -52,7 +53,8 @@ impl Fault {
     }
 }
 
-/// The steps of a mode switch, in order. The controllers log them under these names.
+/// The steps of a switch between ZooKeeper mode and raft mode, in order. The controllers log the
+/// steps under these names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SwitchStep {
@@ -103,12 +105,14 @@ pub enum Act {
         /// The bandwidth limit for each connection and direction, in kB (1000 bytes) per second.
         kb_per_s: u32,
     },
-    /// A disk fault. If the server exits because of it, it is started again afterwards.
+    /// Injects a disk fault. If the fault makes the server exit, the server is restarted
+    /// afterwards.
     Disk(Disk),
     /// Simulates a power failure: kills the target, discards its unsynced data, and restarts it
     /// when the fault ends.
     Unplug,
-    /// Kills the broker, flips one bit in its log of the partition, and restarts it afterwards.
+    /// Kills the target broker, flips one bit in one of its partition logs, and restarts it when
+    /// the fault ends.
     Flip,
     /// Adds a new broker, reassigns the target's replicas to it, and removes the target.
     Replace,
@@ -136,7 +140,7 @@ pub enum Way {
     Out,
 }
 
-/// What is wrong with a disk.
+/// The kind of disk fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disk {
     /// Writes fail with ENOSPC.

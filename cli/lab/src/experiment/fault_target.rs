@@ -86,7 +86,7 @@ impl FaultTarget {
         )
     }
 
-    /// Whether this target exists only during a mode switch.
+    /// Whether this fault target exists only during a switch between ZooKeeper mode and raft mode.
     pub(crate) fn is_of_a_switch(self) -> bool {
         matches!(self, Self::OldController | Self::NewController | Self::Command)
     }

@@ -93,11 +93,12 @@ impl Experiment {
     }
 }
 
-/// The sections whose keys are Kafka properties, in the order of [`Experiment::properties_of`].
+/// The key prefixes of the experiment sections that hold Kafka properties. The order must match
+/// [`Experiment::properties_of`].
 const PROPERTIES: [&str; 5] =
     ["cluster.set.", "load.topic.", "load.client.", "load.producer.", "load.consumer."];
 
-/// The two ways to give the duration of a fault. Setting one replaces the other.
+/// The two alternative keys that set a fault's duration. Overriding one removes the other.
 const DURATIONS: [&str; 2] = ["for_s", "for_sessions"];
 
 fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experiment, String> {
@@ -111,7 +112,8 @@ fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experi
         }
     }
     let mut experiment: Experiment = table.try_into().map_err(|error: toml::de::Error| {
-        // Take the key from the last line of the full error, because `message()` omits it.
+        // Extract the name of the invalid key from the last line of the formatted TOML error,
+        // because `error.message()` omits it.
         let full = error.to_string();
         let key = full.lines().last().and_then(|it| it.strip_prefix("in "));
         let reason = with_suggestion(error.message());

@@ -1,8 +1,9 @@
-//! An experiment: a cluster, a load, what breaks when, and the limits. It is written as a TOML
-//! file.
+//! Defines a fault injection experiment: a cluster, a client workload, a schedule of faults, and
+//! limits on stalls and latency. An experiment is written as a TOML file.
 //!
-//! `experiments/*.toml` are built into the program; their comments explain them, and
-//! `template.toml` explains every setting. An invalid file is rejected with a line number (`file`).
+//! The files `experiments/*.toml` are built into the program. Their comments explain them, and
+//! `template.toml` explains every setting. The `file` module rejects an invalid file with a line
+//! number.
 
 mod application;
 mod builtin;
@@ -40,11 +41,11 @@ pub struct Experiment {
     pub name: String,
     /// A short description of the experiment.
     pub about: String,
-    /// Which client stall is compared between systems: that of writes, reads, the consumer group or
-    /// admin requests.
+    /// The kind of client operation whose stalls are compared between the systems under test:
+    /// writes, reads, consumer group reads or admin requests.
     #[serde(default)]
     pub measure: Measure,
-    /// The number of repeats for each system under test.
+    /// How many times the experiment is repeated on each system under test.
     #[serde(default = "defaults::repeats", deserialize_with = "within::<_, 1, 10_000>")]
     pub repeats: u32,
     /// The seed of all random choices.
@@ -68,11 +69,13 @@ pub struct Experiment {
     /// The user's own Kafka application, which runs instead of the built-in workload.
     #[serde(default)]
     pub application: Application,
-    /// How many of the faults are randomly chosen for each repeat; `None` for all.
+    /// How many of `faults` are chosen at random for each repetition of the experiment. `None`
+    /// injects all of them.
     #[serde(default)]
     pub draw: Option<u32>,
-    /// Whether to inject the faults that have a `during` step one at a time, in rotation. Each runs
-    /// in two repetitions, one for each direction of the switch between ZooKeeper and raft.
+    /// If true, each repetition injects only one of the faults that are tied to a mode switch step
+    /// (`during`), in rotation. Each such fault is used in two repetitions, one for each direction
+    /// of the switch between ZooKeeper and raft.
     #[serde(default)]
     pub turns: bool,
     /// The faults to inject.
@@ -81,7 +84,7 @@ pub struct Experiment {
     /// Upper bounds on unavailability and latency. A system that exceeds one fails.
     #[serde(default)]
     pub limits: Limits,
-    /// The setting to vary, if this is a sweep.
+    /// If set, the experiment is a parameter sweep: it runs once for each value of one setting.
     #[serde(default)]
     pub sweep: Option<Sweep>,
     /// The settings that were changed after the file was read, as keys and values.
@@ -93,10 +96,10 @@ pub struct Experiment {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Measure {
-    /// The longest time in which a partition acknowledged nothing.
+    /// The longest time in which no write to a partition was acknowledged.
     #[default]
     Writes,
-    /// The longest time in which a consumer got nothing from a partition.
+    /// The longest time in which a consumer received no record from a partition.
     Reads,
     /// The longest time in which the consumer group got no new record from a partition.
     Group,
@@ -129,7 +132,8 @@ pub struct Cluster {
     pub controllers: u32,
     /// Settings of Janus's servers, in addition to those of `janus up`.
     pub set: Properties,
-    /// Partitions without traffic, in addition to those of the test topic.
+    /// The number of additional partitions to create outside the test topic. They receive no
+    /// traffic.
     #[serde(deserialize_with = "within::<_, 0, 1_000_000>")]
     pub idle_partitions: u32,
     /// The broker session timeout, in both raft and ZooKeeper mode. Overrides the experiment's
@@ -141,8 +145,9 @@ pub struct Cluster {
     pub security: Option<cluster::secure::SecurityFiles>,
 }
 
-/// Upper bounds on stalls and latency. Lost, reordered and phantom records always fail a run, and
-/// so do duplicates unless `load.guarantee` allows them.
+/// Upper bounds on client stalls and latency. Regardless of these limits, a run fails if records
+/// are lost, reordered, or read without having been produced. Duplicates also fail a run, unless
+/// `load.guarantee` allows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
@@ -247,14 +252,16 @@ impl Experiment {
         (a_second as f64 * self.seconds(session_ms)) as u64
     }
 
-    /// Whether servers must reach each other through proxies.
+    /// Whether the connections between servers must go through the lab's proxies, which inject
+    /// network faults and latency.
     pub fn needs_proxies(&self) -> bool {
         let is_between_servers =
             |it: &Fault| it.act.is_of_the_network() && it.whom != [FaultTarget::Application];
         !self.topology.regions.is_empty() || self.faults.iter().any(is_between_servers)
     }
 
-    /// Whether ZooKeeper servers must also reach each other through proxies.
+    /// Whether the connections between ZooKeeper servers must go through the lab's fault injection
+    /// proxies.
     pub fn needs_ensemble_proxies(&self) -> bool {
         !self.topology.regions.is_empty() || self.faults.iter().any(Fault::affects_ensemble_links)
     }

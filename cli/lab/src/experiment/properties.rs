@@ -67,9 +67,9 @@ pub(super) fn scalar(value: &Value) -> Option<String> {
 pub enum Acks {
     /// `acks=0`: a record counts as acknowledged once it is sent.
     None,
-    /// The leader has the record.
+    /// `acks=1`: the leader has appended the record.
     Leader,
-    /// All in-sync replicas have the record.
+    /// `acks=all`: all in-sync replicas have the record.
     All,
 }
 

@@ -39,7 +39,7 @@ pub enum Metric {
     Lost,
     /// Records that are stored twice.
     Duplicated,
-    /// Failovers away from a broker that had not failed.
+    /// The number of failovers away from a broker that had not failed.
     FalseFailovers,
     /// Peak memory of all servers.
     Memory,

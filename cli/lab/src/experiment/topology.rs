@@ -21,7 +21,8 @@ pub struct Topology {
     pub regions: Vec<String>,
     /// The one-way latency between two different regions.
     delay_ms: Option<u32>,
-    /// The one-way latency from the region of each row to that of each column.
+    /// A matrix of one-way latencies in milliseconds: `matrix_ms[i][j]` is the latency from
+    /// `regions[i]` to `regions[j]`.
     matrix_ms: Option<Vec<Vec<u32>>>,
     /// The regions to place the brokers in. Defaults to `regions`.
     #[serde(deserialize_with = "one_or_more")]
@@ -42,7 +43,7 @@ impl Topology {
         Some(&regions[(server.id.abs_diff(first_id) as usize).checked_rem(regions.len())?])
     }
 
-    /// The one-way latency. It is zero if either end has no region.
+    /// The simulated one-way latency between two regions. Zero if either argument is `None`.
     pub(crate) fn latency(&self, from: Option<&str>, to: Option<&str>) -> Duration {
         let index =
             |name: Option<&str>| self.regions.iter().position(|it| Some(it.as_str()) == name);

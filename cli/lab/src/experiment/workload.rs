@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::file::{some_within, within};
 use super::properties::{Acks, Properties};
 
-/// Client properties that the lab sets itself, and what to use instead.
+/// The client properties that an experiment may not set because the lab controls them, each with
+/// the explanation for the error message.
 const RESERVED: [(&str, &str); 5] = [
     ("delivery.report.only.error", "the checker needs every acknowledgement"),
     ("bootstrap.servers", "use --beside to test another cluster"),
@@ -20,7 +21,8 @@ pub(super) fn is_secret(key: &str) -> bool {
     [".password", ".secret", ".key.pem", ".oauthbearer.config"].iter().any(|it| key.ends_with(it))
 }
 
-/// The preset of client properties, which explicit properties override.
+/// A preset of client timeouts and backoffs. Client properties that the experiment sets explicitly
+/// override the preset.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
@@ -65,7 +67,8 @@ pub struct Load {
     /// The number of members in the workload's consumer group.
     #[serde(deserialize_with = "within::<_, 0, 10>")]
     pub members: u32,
-    /// The interval at which each producer ends a transaction. 0: producers are not transactional.
+    /// The interval at which each producer ends a transaction, in milliseconds. 0 disables
+    /// transactions.
     #[serde(deserialize_with = "within::<_, 0, 10_000>")]
     pub transaction_ms: u32,
     /// The producers' `acks`. `None` means `all`.
@@ -74,7 +77,8 @@ pub struct Load {
     pub idempotence: Option<bool>,
     /// Whether duplicates fail a run.
     pub guarantee: Guarantee,
-    /// The preset of client properties, which explicit properties override.
+    /// The preset of client timeouts and backoffs. Client properties that the experiment sets
+    /// explicitly override the preset.
     pub profile: Profile,
     /// The configuration of the test topic.
     pub topic: Properties,
@@ -138,8 +142,8 @@ impl Load {
     pub(super) fn validate(&mut self) -> Result<(), (String, String)> {
         let wrong = |key: &str, reason: &str| (key.to_owned(), reason.to_owned());
         for Properties(properties) in [&mut self.client, &mut self.producer] {
-            // Check every name for `acks`: librdkafka also accepts topic properties with a `topic.`
-            // prefix.
+            // Look for `acks` under all of its librdkafka aliases, including those with the
+            // `topic.` prefix that librdkafka accepts for topic properties.
             for key in
                 ["acks", "request.required.acks", "topic.acks", "topic.request.required.acks"]
             {

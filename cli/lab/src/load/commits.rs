@@ -1,7 +1,8 @@
-//! Commits a group member's offsets, with one request in flight.
+//! Commits a consumer group member's offsets, with at most one OffsetCommit request in flight.
 //!
-//! librdkafka retries an automatic commit unchanged, so an old one can arrive after a newer one.
-//! The lab would blame the cluster for that regression.
+//! This replaces librdkafka's auto-commit, which retries a commit with its original offsets, so
+//! that an old commit can arrive after a newer one. The lab would wrongly report the resulting
+//! offset regression as a cluster error.
 
 use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -13,7 +14,8 @@ use crate::publisher::lock;
 
 pub(super) struct OrderedCommits {
     interval: Duration,
-    /// Suspends periodic commits during a revocation. Locked while a periodic commit is in flight.
+    /// True while partitions are being revoked, which suspends periodic commits. The mutex is held
+    /// during each periodic commit, so that a revocation waits for that commit.
     is_revoking: Mutex<bool>,
 }
 
@@ -22,8 +24,9 @@ impl OrderedCommits {
         Self { interval, is_revoking: Mutex::default() }
     }
 
-    /// Commits at every interval until the sender of `stop` is dropped. As in librdkafka, an
-    /// interval of 0 leaves only the commits before a revocation.
+    /// Commits the consumer's offsets periodically, until the sender of `stop` is dropped. As in
+    /// librdkafka, an interval of 0 disables periodic commits, so offsets are committed only before
+    /// partitions are revoked.
     pub(super) fn repeat(
         &self,
         consumer: &BaseConsumer<impl ConsumerContext>,
@@ -39,7 +42,8 @@ impl OrderedCommits {
         }
     }
 
-    /// Makes the last commit before partitions go to another member.
+    /// Suspends periodic commits, and commits the consumer's offsets one last time before its
+    /// partitions are revoked.
     pub(super) fn begin_revocation(&self, consumer: &BaseConsumer<impl ConsumerContext>) {
         *lock(&self.is_revoking) = true;
         if !consumer.assignment_lost() {

@@ -34,7 +34,8 @@ pub struct Acknowledgement {
     pub at_us: u64,
 }
 
-/// The offset of an acknowledged record, or a negative sentinel.
+/// The outcome of one send: the record's offset if it was acknowledged with one, or else one of the
+/// negative constants of this type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SendOutcome(i64);
 
@@ -69,8 +70,9 @@ pub(super) fn acknowledged_ends(run: &Run) -> BTreeMap<i32, i64> {
     ends
 }
 
-/// Caps each log start offset at the first acknowledged record that retention had to keep, so that
-/// a premature deletion counts as a loss.
+/// Lowers each partition's log start offset in `starts` to the first acknowledged record that the
+/// retention settings require the broker to keep. The checker then reports a prematurely deleted
+/// record as lost.
 pub(super) fn limit_log_starts(
     run: &Run,
     retention: Retention,
@@ -92,7 +94,7 @@ pub(super) fn limit_log_starts(
     }
 }
 
-/// Every acknowledgement that any producer got, in the order of their arrival.
+/// Returns the acknowledgements of all producers, sorted by arrival time.
 pub(super) fn acknowledgements(run: &Run) -> Vec<Acknowledgement> {
     let logs = run.sends.iter();
     let mut all: Vec<Acknowledgement> =
@@ -101,7 +103,8 @@ pub(super) fn acknowledgements(run: &Run) -> Vec<Acknowledgement> {
     all
 }
 
-/// Records that members of the group received although the group had received them before.
+/// Counts the redeliveries: records that a consumer group member received after the group had
+/// already received them.
 pub(super) fn redelivered(logs: &[ReadLog]) -> u64 {
     let mut offsets: Vec<(u32, i64)> = logs
         .iter()

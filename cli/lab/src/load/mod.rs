@@ -51,9 +51,11 @@ use producer::ProducerTask;
 use reader::{ReadLog, ReaderTask, Role};
 use transactional::TransactionalTask;
 
-/// The warm-up fails after this timeout if the producers got errors and no acknowledgement.
+/// How long the workload's warm-up waits for the first acknowledgement while the producers are
+/// getting errors. After that, the warm-up fails.
 const REJECTION_TIMEOUT_US: u64 = 10_000_000;
-/// The maximum number of records per workload. Their history takes about 500 MB.
+/// The maximum number of records that a workload sends. The recorded operations for this many
+/// records take about 500 MB of memory.
 pub const RECORDS_MAX: u64 = 5_000_000;
 
 /// The workload's configuration. [`LoadOptions::new`] gives small defaults.
@@ -129,7 +131,8 @@ pub struct Load {
     producers: Vec<JoinHandle<anyhow::Result<()>>>,
     readers: Vec<JoinHandle<anyhow::Result<ReadLog>>>,
     retention: Retention,
-    /// The end of the warm-up. Earlier rebalances are not counted.
+    /// The time at which the warm-up ended. Consumer group rebalances before this time are not
+    /// counted in the report.
     steady_since: Instant,
     _clients: StopWhenDropped,
 }
@@ -153,7 +156,8 @@ struct Run {
     partitions: i32,
     write_gaps: SharedGaps,
     read_gaps: SharedGaps,
-    /// The stalls of the consumer group. `None` without a group.
+    /// The tracker of the consumer group's read stalls. `None` if the workload has no consumer
+    /// group.
     group_gaps: Option<SharedGaps>,
     /// The consumers that have received a record since their assignment last changed.
     reading: Arc<Mutex<BTreeSet<u32>>>,
@@ -175,11 +179,11 @@ impl Run {
 /// The final results of a workload.
 #[derive(Debug, Serialize)]
 pub struct LoadReport {
-    /// The checker's verdict.
+    /// The consistency checker's result: pass, fail or unknown, with the anomalies found.
     pub verdict: Verdict,
     /// The number of records passed to the producers.
     pub sent: u64,
-    /// True if the load stopped early because of `records_max`.
+    /// True if the workload stopped early because it had sent `records_max` records.
     pub cut_off: bool,
     /// The longest write stall of each phase: warm-up, steady state, then one phase per fault.
     pub write_gaps: Vec<PhaseGap>,
@@ -189,11 +193,12 @@ pub struct LoadReport {
     /// The consumer group's longest stall in each measurement phase, from a record's scheduled send
     /// time until any member received it. Empty without a group.
     pub group_gaps: Vec<PhaseGap>,
-    /// The most rebalances that a member took part in after the warm-up.
+    /// The highest number of rebalances that any one group member took part in after the warm-up.
     pub rebalances: u64,
-    /// Records that the group received again.
+    /// The number of records that the consumer group received more than once.
     pub redelivered: u64,
-    /// Records of earlier runs on the same topic, which were skipped.
+    /// The number of consumed records that were ignored because an earlier run had produced them to
+    /// the same topic.
     pub of_other_runs: u64,
     /// Whether the end-of-run verification read reached the end of every partition.
     pub final_read_complete: bool,
@@ -201,7 +206,8 @@ pub struct LoadReport {
     pub stopped: Vec<String>,
     /// Warnings that the topic could not be read back to its end, or that a consumer stopped early.
     pub remarks: Vec<String>,
-    /// The client settings, which affect every measured stall.
+    /// The librdkafka settings of the workload's clients. They are reported because they affect the
+    /// length of every measured stall.
     pub client: Settings,
     /// Every acknowledgement, in the order of its arrival.
     #[serde(skip)]
@@ -215,8 +221,8 @@ pub struct LoadReport {
 }
 
 impl Load {
-    /// Creates the topic if need be, starts readers and producers, and returns while they run, once
-    /// every partition has acknowledged a record.
+    /// Creates the topic if it is missing, and starts the consumers and producers in the
+    /// background. Returns once every partition has acknowledged a record.
     pub async fn start(options: LoadOptions) -> anyhow::Result<Load> {
         ensure!(options.rate > 0, "the workload rate must be at least 1 record per second");
         ensure!(options.producers > 0, "the workload requires at least 1 producer");
@@ -316,7 +322,8 @@ impl Load {
         Ok(())
     }
 
-    /// Waits until every consumer receives records, and the group does so from every partition.
+    /// Waits until every consumer has received a record, and the consumer group has received a
+    /// record from every partition.
     pub(crate) async fn wait_for_consumers(&mut self) -> anyhow::Result<()> {
         let LoadOptions { readers, group_members, final_read_timeout_ms, .. } = self.options;
         let expected = readers + group_members.min(self.run.partitions as usize);
@@ -334,14 +341,15 @@ impl Load {
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        // Stop waiting for records sent before the group formed: with `auto.offset.reset=latest`
-        // they never arrive.
+        // Exclude the records sent before the group formed from the stall measurement, because with
+        // `auto.offset.reset=latest` the consumers never receive them.
         self.run.consumer_gaps().for_each(|it| lock(it).forget_pending());
         self.steady_since = Instant::now();
         Ok(())
     }
 
-    /// Sets the topic's retention, so that the records it may delete do not count as lost.
+    /// Sets the retention limits that the checker assumes for the topic, so that records that
+    /// retention may delete do not count as lost.
     pub(crate) fn permit_deletion(&mut self, retention: Retention) {
         self.retention = retention;
     }
@@ -363,8 +371,8 @@ impl Load {
         (self.run.write_gaps.clone(), self.run.read_gaps.clone(), self.run.group_gaps.clone())
     }
 
-    /// Tells the clients that the topic no longer exists, so that they stop waiting for it. The
-    /// final read is then empty.
+    /// Notifies the clients that the topic no longer exists, so that they stop waiting for it. The
+    /// end-of-run read of the topic then returns no records.
     pub(crate) fn topic_is_gone(&self) {
         self.run.abandoned.store(true, Ordering::Relaxed);
     }
@@ -434,8 +442,9 @@ impl Load {
 
         let (mut final_log, end) = final_read(&options, &run, &first_offsets, retention).await?;
         let final_read = match &end {
-            // Treat the read as partial: a hanging transaction hides later records from
-            // `read_committed`, but they are not lost.
+            // If a transaction is still open, treat the end-of-run read as incomplete. The
+            // transaction hides later records from a `read_committed` consumer, and they must not
+            // be reported as lost.
             ReadEnd::Complete if settled.iter().any(transactional::hangs) => FinalRead::Partial,
             ReadEnd::Complete => FinalRead::Complete,
             ReadEnd::Partial { partitions, last_error } => {
@@ -505,8 +514,8 @@ async fn final_read(
     let topic = options.topic.clone();
     let limit = Duration::from_millis(u64::from(options.final_read_timeout_ms));
     let mut log = ReadLog::new(Role::Final, run);
-    // Record this consumer's assignment even if it reads nothing, because the checker takes the
-    // last recorded consumer as the one that read the whole topic.
+    // Record an assign operation for this consumer even if it reads nothing. The checker assumes
+    // that the last consumer in the recorded operations is the one that read the whole topic.
     log.push(Action::Assign(first_offsets.keys().map(|partition| *partition as Key).collect()));
     if run.abandoned.load(Ordering::Relaxed) {
         return Ok((log, ReadEnd::Complete));

@@ -21,7 +21,8 @@ pub(super) struct ProducerTask {
     value_bytes: usize,
     /// Microseconds between two records of this producer.
     interval_us: f64,
-    /// This producer's start delay as a fraction of the send interval, which evens out the load.
+    /// This producer's start delay as a fraction of the send interval. It staggers the producers,
+    /// so that they do not all send at once.
     phase: f64,
     records_max: u64,
     delivery_timeout: Duration,

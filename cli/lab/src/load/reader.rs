@@ -97,7 +97,8 @@ impl ReadLog {
                 return None;
             }
         };
-        // The checker's `Key` is the partition index, not the record key.
+        // The consistency checker identifies a partition by a `Key`, so use the partition index. It
+        // is unrelated to the Kafka record key.
         let key = message.partition() as Key;
         let poll = self.polls.entry(key).or_insert_with(|| Poll {
             key,
@@ -123,8 +124,8 @@ impl ReadLog {
         }
     }
 
-    /// Whether the group has already consumed this offset or a later one, so that the record does
-    /// not count as progress.
+    /// Whether this record is a redelivery: the consumer group has already consumed its offset or a
+    /// later one. A redelivery does not count as progress.
     fn is_redelivery(&self, message: &BorrowedMessage<'_>) -> bool {
         matches!(self.role, Role::Member { .. })
             && lock(&self.positions)
@@ -157,8 +158,9 @@ impl ConsumerContext for Assignments {
         }
     }
 
-    /// Tracks the new assignment. It must not call the consumer: after a closing consumer's last
-    /// revocation, librdkafka may discard the request, and the call would never return.
+    /// Records the consumer's new assignment. This callback must not call into the consumer: after
+    /// a closing consumer's last revocation, librdkafka may discard the request, and the call would
+    /// never return.
     fn post_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         let keys = |list: &TopicPartitionList| -> BTreeSet<Key> {
             list.elements().iter().map(|element| element.partition() as Key).collect()
@@ -341,10 +343,11 @@ mod tests {
         }
         let assignments = consumer.context();
         for rebalance in [
-            // The eager protocol revokes all partitions.
+            // Simulate an eager rebalance, which revokes all assigned partitions.
             Rebalance::Assign(&partitions(&[1, 0])),
             Rebalance::Revoke(&partitions(&[0, 1])),
-            // A cooperative rebalance assigns or revokes only the partitions that move.
+            // Simulate cooperative rebalances, which assign or revoke only the partitions that
+            // move.
             Rebalance::Assign(&partitions(&[2])),
             Rebalance::Assign(&partitions(&[3])),
             Rebalance::Revoke(&partitions(&[2])),

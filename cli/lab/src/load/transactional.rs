@@ -1,9 +1,9 @@
-//! A transactional producer of the workload. Each transaction holds the records that became due
-//! since the last one.
+//! A transactional producer of the workload. Each transaction contains the records whose scheduled
+//! send time has passed since the previous transaction.
 //!
 //! A record counts as acknowledged when its transaction has committed. After any error the producer
-//! is replaced, as a restarted application would do, and the new one makes the coordinator complete
-//! or abort the open transaction.
+//! is replaced, as if the application had restarted. Initializing the new producer makes the
+//! coordinator complete or abort the open transaction.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,8 @@ use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const ABORT_ONE_IN: u32 = 5;
-/// The maximum number of records per transaction, so that one fits into the client's queue.
+/// The maximum number of records per transaction. It ensures that a whole transaction fits into
+/// librdkafka's send queue.
 const TRANSACTION_RECORDS_MAX: usize = 50_000;
 const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
@@ -215,8 +216,8 @@ fn create(options: &LoadOptions, index: usize) -> anyhow::Result<FutureProducer>
     config.create().context("cannot create a Kafka producer")
 }
 
-/// Waits until no transaction is open, or all should have timed out. Returns each partition's last
-/// stable offset and high watermark as an [`Action::Settled`].
+/// Waits until no transaction is open on the topic, or until every transaction should have timed
+/// out. Returns each partition's last stable offset and high watermark as an [`Action::Settled`].
 pub(super) async fn settle(options: &LoadOptions, partitions: i32) -> anyhow::Result<Vec<Action>> {
     let deadline = Instant::now()
         + TRANSACTION_TIMEOUT

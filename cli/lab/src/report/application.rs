@@ -25,11 +25,11 @@ pub struct ApplicationReport {
     pub experiment: String,
     /// The experiment's description.
     pub about: String,
-    /// The verdict of all repeats.
+    /// The combined result (pass, fail or unknown) of all repetitions of the experiment.
     pub verdict: Judgement,
     /// The result of each repetition of the experiment, in execution order.
     pub runs: Vec<ApplicationRun>,
-    /// Whether some repeats were not run.
+    /// Whether the run was interrupted before all repetitions of the experiment had completed.
     pub interrupted: bool,
     /// The experiment's upper bounds on stalls and latency.
     pub limits: Limits,
@@ -60,7 +60,8 @@ impl ApplicationReport {
         }
     }
 
-    /// Why the run did not pass, from the repeats that determined its verdict.
+    /// The reasons why the run did not pass, taken from the repetitions whose result equals the
+    /// overall result.
     pub fn reasons(&self) -> Vec<String> {
         self.with(self.verdict).flat_map(|it| it.reasons.clone()).collect()
     }

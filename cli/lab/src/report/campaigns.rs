@@ -9,19 +9,19 @@ use jiff::tz::TimeZone;
 use super::data::{Report, Run, SystemReport, median, worst};
 use history::Judgement;
 
-/// The maximum number of failed or inconclusive repeats that are listed.
+/// The maximum number of failed or inconclusive repetitions that the summary lists individually.
 const TOLD_MAX: usize = 50;
 
 /// The accumulated results of running one fault experiment many times.
 pub struct Campaign {
     /// The report on the repetitions completed so far.
     pub report: Report,
-    /// The planned number of repeats per mode.
+    /// The planned number of repetitions in each metadata mode (raft and ZooKeeper).
     pub planned: u32,
 }
 
 impl Report {
-    /// The lowest number of completed repeats among the systems.
+    /// The number of repetitions of the experiment that every system under test has completed.
     pub fn repeats(&self) -> usize {
         let of = |system: &SystemReport| self.runs.iter().filter(|run| run.is_of(system)).count();
         self.systems.iter().map(of).min().unwrap_or(0)

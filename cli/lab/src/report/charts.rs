@@ -12,7 +12,7 @@ use maud::{Markup, Render, html};
 /// The space between a number and its unit.
 pub(super) const NO_BREAK: char = '\u{a0}';
 
-/// A horizontal scale.
+/// Maps data values to positions on a chart axis.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scale {
     pub from: f64,
@@ -131,7 +131,7 @@ fn title(tip: &str) -> Markup {
     html! { @if !tip.is_empty() { title { (tip) } } }
 }
 
-/// A system's plot marker.
+/// Draws the plot marker of a system under test at (`x`, `y`), with the tooltip `tip`.
 pub(super) fn mark(style: &str, x: &str, y: f64, classes: &str, tip: &str) -> Markup {
     html! { use href={ "#" (style) } x=(x) y=(number(y, 1)) class=(classes) { (title(tip)) } }
 }
@@ -148,7 +148,8 @@ pub(super) struct OfSystem<'a> {
     pub series: Option<String>,
 }
 
-/// A plot with its padding (`top right bottom left`) for labels.
+/// Wraps `inner` in an SVG plot. `padding` reserves space for labels, in the CSS order `top right
+/// bottom left`.
 pub(super) fn plot(
     height: f64,
     inner: Markup,
@@ -192,7 +193,8 @@ pub(super) fn line(points: &[(f64, Option<f64>)], scale: Scale, height: f64, are
     html! { @if area { path.a d=(fill) {} } path.l d=(stroke) {} }
 }
 
-/// A beeswarm layout: each value with the vertical shift, in pixels, that avoids overlaps.
+/// Lays out the values as a beeswarm plot. Returns each value with the vertical shift, in pixels,
+/// that keeps its dot from overlapping others.
 pub(super) fn swarm(values: &[f64], scale: Scale) -> Vec<(f64, f64)> {
     /// The assumed plot width and the dot radius, in pixels.
     const WIDTH: f64 = 520.0;

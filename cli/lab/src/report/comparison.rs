@@ -8,8 +8,8 @@ use super::data::median;
 
 const TIMES: usize = 4000;
 
-/// The 95 % bootstrap confidence interval of a function of both medians. The seed is fixed, so the
-/// result is deterministic.
+/// Computes the 95 % bootstrap confidence interval of `of(median(one), median(other))`. The random
+/// seed is fixed, so the result is deterministic.
 pub(super) fn interval(one: &[f64], other: &[f64], of: fn(f64, f64) -> f64) -> (f64, f64) {
     let mut random = StdRng::seed_from_u64(1);
     let mut draw = |values: &[f64]| -> f64 {

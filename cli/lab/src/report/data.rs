@@ -1,5 +1,5 @@
-//! Aggregates all repeats into the report data behind the HTML page, the terminal table and
-//! `-o json`.
+//! Aggregates the results of all repetitions of an experiment into the report data, from which the
+//! HTML page, the terminal table and the `-o json` output are rendered.
 
 use std::path::PathBuf;
 
@@ -24,26 +24,28 @@ pub struct Report {
     pub experiment: String,
     /// A short description of the experiment.
     pub about: String,
-    /// The combined verdict of all repeats.
+    /// The combined result (pass, fail or unknown) of all repetitions of the experiment.
     pub verdict: Judgement,
-    /// The result of each repeat, in execution order.
+    /// The result of each repetition of the experiment, in execution order.
     pub runs: Vec<Run>,
     /// The path of the HTML report.
     pub report: PathBuf,
     /// The seed of all random choices.
     pub seed: u64,
-    /// Which client stall is compared between systems: that of writes, reads, the consumer group or
-    /// admin requests.
+    /// The kind of client operation whose stalls are compared between the systems under test:
+    /// writes, reads, consumer group reads or admin requests.
     pub measure: Measure,
     /// The failure detection timeouts.
     pub timeouts: Timeouts,
     /// The experiment's upper bounds on stalls and latency.
     pub limits: Limits,
-    /// The aggregated results of each system, starting with Janus's two modes.
+    /// The aggregated results of each system under test. Janus in raft mode and in ZooKeeper mode
+    /// come first.
     pub systems: Vec<SystemReport>,
     /// The acknowledged records that were lost.
     pub offending: Vec<OffendingOf>,
-    /// The cluster events of the repeat in which the most records violated a guarantee.
+    /// The cluster events, such as faults and leader changes, from the repetition in which the most
+    /// records violated a guarantee.
     pub events: Vec<Event>,
     /// Caveats: skipped systems, and anything else that this run did not test.
     pub not_shown: Vec<NotShown>,
@@ -58,15 +60,17 @@ pub struct Report {
     pub ended_ms: i64,
     /// The machine that the experiment ran on.
     pub host: Host,
-    /// The non-default settings of each system.
+    /// For each system under test, its name and its non-default settings as (key, value) pairs.
     pub settings: Vec<(String, Vec<(String, String)>)>,
-    /// Whether only Janus must meet the stall and latency limits. True for older reports.
+    /// Whether the stall and latency limits apply only to Janus, and not to the other systems under
+    /// test. Defaults to true when reading a report that lacks this field.
     #[serde(default = "always")]
     pub limits_only_janus: bool,
-    /// The systems that could not take part, and why.
+    /// The systems under test that were skipped, each with the reason.
     #[serde(default)]
     pub left_out: Vec<NotShown>,
-    /// The command that reproduces the run; one for each run in a comparison.
+    /// The command lines that reproduce the results: one for a single run, or one per run if the
+    /// report compares several runs.
     #[serde(default)]
     pub commands: Vec<String>,
     /// The test conditions, such as the replication factor, that differed between the compared
@@ -86,20 +90,20 @@ pub struct Run {
     pub mode: Option<String>,
     /// `janus`, or the ID of another system, such as `kafka-4.3`.
     pub system: String,
-    /// The ID of the matching `SystemReport`. For Janus, it is the cluster's initial mode, such as
-    /// `raft`.
+    /// The `id` of the `SystemReport` that this result belongs to. For Janus, it is the cluster's
+    /// initial metadata mode, such as `raft`.
     #[serde(default)]
     pub system_id: String,
-    /// The repeat number, starting at 1.
+    /// Which repetition of the experiment this is, starting at 1.
     pub repeat: u32,
     /// A digest of the Janus server binaries that were tested.
     #[serde(default)]
     pub build: String,
     /// The random seed of the whole run.
     pub seed: u64,
-    /// The verdict of this repeat.
+    /// Whether this repetition of the experiment passed, failed or was inconclusive.
     pub verdict: Judgement,
-    /// Why the repeat did not pass.
+    /// The reasons why this repetition of the experiment did not pass.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
     /// The number of acknowledged records.
@@ -131,7 +135,7 @@ pub struct Run {
     /// The total resource usage of the servers.
     #[serde(default)]
     pub cost: Cost,
-    /// The command that runs only this repeat, if it did not pass.
+    /// The command line that reruns only this repetition. Set only if the repetition did not pass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// The consumer group's stall, rebalances and redeliveries. `null` if the workload has no
@@ -153,7 +157,8 @@ pub struct Run {
     pub elections: Elections,
 }
 
-/// All measurements of one system. Lists have an entry for each conclusive repeat.
+/// All measurements of one system under test. Each list of measurements has one entry per
+/// repetition that passed or failed; inconclusive repetitions are omitted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SystemReport {
     /// The system's ID in file names and flags, such as `raft`, `zookeeper` or `kafka-4.3`.
@@ -162,11 +167,11 @@ pub struct SystemReport {
     pub name: String,
     /// The number of acknowledged records in all repeats.
     pub acknowledged: u64,
-    /// The longest producer stall of each repeat.
+    /// The longest producer stall in each repetition of the experiment.
     pub write_gap_ms: Vec<f64>,
-    /// The longest consumer stall of each repeat.
+    /// The longest consumer stall in each repetition of the experiment.
     pub read_gap_ms: Vec<f64>,
-    /// The longest stall of admin requests in each repeat.
+    /// The longest stall of admin requests in each repetition of the experiment.
     pub admin_gap_ms: Vec<f64>,
     /// For each repetition, the time from the end of the fault until every replica was in sync.
     pub complete_ms: Vec<f64>,
@@ -176,33 +181,38 @@ pub struct SystemReport {
     pub partitions: Vec<PartitionReport>,
     /// The violation counts, summed over all repeats.
     pub checks: Checks,
-    /// Whether the checker detected a deliberately removed record in the first repeat.
+    /// The consistency checker's self-test in the first repetition: whether the checker detected a
+    /// deliberately removed record.
     pub judge: Judge,
     /// The checker's self-test results, as (passed, attempted). Each self-test removes a record and
     /// expects it to be reported as lost.
     pub noticed: (usize, usize),
     /// The servers' resource usage in the repetition with the median stall.
     pub cost: Cost,
-    /// The duration of the fault-induced stall in each repeat.
+    /// The duration of the stall that the fault caused, for each repetition of the experiment.
     #[serde(default)]
     pub outage_ms: Vec<f64>,
-    /// The names of the metrics that at least one repeat did not fully measure.
+    /// The names of the metrics that were not fully measured in at least one repetition, and so are
+    /// only lower bounds.
     #[serde(default)]
     pub unobserved: Unobserved,
-    /// The cluster size and topic configuration, from the first repeat that could read them.
+    /// The cluster size and topic configuration, as reported by the cluster in the first repetition
+    /// in which they could be queried.
     #[serde(default)]
     pub setup: Setup,
     /// The broker session timeout, as set by the lab or declared in an external cluster's TOML
     /// file.
     #[serde(default)]
     pub session_ms: Option<u32>,
-    /// The longest stall of the consumer group in each repeat.
+    /// The consumer group's longest stall in each repetition of the experiment.
     #[serde(default)]
     pub group_gap_ms: Vec<f64>,
-    /// The effective faults, timeouts and settings. Earlier releases did not record them.
+    /// The faults, timeouts and settings with which the system was tested. `None` in reports from
+    /// releases that did not record them.
     #[serde(default)]
     pub conditions: Option<Conditions>,
-    /// The repeat shown as per-server timelines: the first that did not pass, or else the median.
+    /// The repetition that the report plays back as per-server timelines: the first one that did
+    /// not pass, or else the one with the median stall.
     #[serde(default)]
     pub replayed: Option<Replayed>,
 }
@@ -225,17 +235,18 @@ pub struct Replayed {
 pub struct MedianRepeat {
     /// Which repetition of the experiment this is, starting at 1.
     pub repeat: u32,
-    /// A description of the repeat's first fault.
+    /// A description of the first fault that was injected in this repetition.
     pub what: String,
-    /// When the faults were healed.
+    /// When the last fault was healed, in seconds since the first fault.
     pub until_s: Option<f64>,
-    /// The repeat's longest stall of the operations that the experiment measures.
+    /// The longest client stall in this repetition, for the kind of operation that the experiment
+    /// measures.
     pub gap_ms: f64,
     /// How long the client had already been stalled when the fault was injected.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
     pub phases_ms: Phases,
-    /// Throughput and latency over the whole repeat.
+    /// Throughput and latency over time, for the whole of this repetition.
     pub timeline: Timeline,
     /// The acknowledgements around the fault.
     pub close_up: CloseUp,
@@ -250,7 +261,8 @@ pub struct MedianRepeat {
 pub struct PartitionReport {
     /// The partition index.
     pub id: i32,
-    /// Whether a fault targeted the partition's leader in most repeats.
+    /// Whether an injected fault targeted the partition's leader in most repetitions of the
+    /// experiment.
     pub led: bool,
     /// The median and maximum, across repeats, of the partition's longest write stall.
     pub gap_ms: MedianAndWorst,
@@ -263,7 +275,8 @@ pub struct MedianAndWorst {
     pub worst: f64,
 }
 
-/// A record that violates a guarantee, with its system and repeat.
+/// A record that violates a guarantee, with the system under test and the repetition in which it
+/// was found.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OffendingOf {
     /// The ID of the system under test, such as `raft` or `kafka-4.3`.
@@ -306,7 +319,7 @@ pub fn together(verdicts: impl Iterator<Item = Judgement>) -> Judgement {
 }
 
 impl Report {
-    /// How many repeats have this verdict.
+    /// Counts the repetitions of the experiment whose result is `verdict`.
     pub(super) fn count(&self, verdict: Judgement) -> usize {
         self.runs.iter().filter(|run| run.verdict == verdict).count()
     }
@@ -380,10 +393,11 @@ impl Report {
 }
 
 impl Run {
-    /// Whether this repeat ran on `system`.
+    /// Whether this result was measured on the system under test `system`.
     pub fn is_of(&self, system: &SystemReport) -> bool {
         match self.system_id.as_str() {
-            // Match by mode or system name, because older reports have no `system_id`.
+            // A report from an older release has no `system_id`, so match by metadata mode or
+            // system name instead.
             "" => *self.mode.as_ref().unwrap_or(&self.system) == system.id,
             id => id == system.id,
         }
@@ -433,7 +447,8 @@ impl SystemReport {
         }
     }
 
-    /// Aggregates the repeats of one system. The stall statistics exclude inconclusive repeats.
+    /// Aggregates the results of all repetitions on one system under test. The stall statistics
+    /// exclude inconclusive repetitions.
     fn of(cycles: &[&Cycle], plan: &Plan) -> Self {
         let measure = plan.experiment.measure;
         let counted = cycles.iter().copied().filter(|cycle| cycle.verdict != Judgement::Unknown);

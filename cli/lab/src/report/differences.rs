@@ -1,5 +1,5 @@
-//! Finds the test conditions that differ between systems. A result can be attributed to the system
-//! itself only if there are none.
+//! Finds the test conditions, such as the replication factor, that differ between the systems under
+//! test. If any differ, they may explain a difference in the results.
 
 use std::collections::{BTreeMap, BTreeSet};
 

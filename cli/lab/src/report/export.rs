@@ -15,7 +15,8 @@ pub(super) struct Part<'a> {
     pub report: &'a Report,
 }
 
-/// The columns of a repeat. A cell is empty if its value was not observed.
+/// The CSV columns for one repetition of the experiment, as (name, value) pairs. The value is
+/// `None` if it was not measured.
 fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
     let (setting, value) = part.point.unzip();
     let (verdict, reasons) = (run.verdict.to_string(), run.reasons.join("; "));
@@ -57,7 +58,8 @@ fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
     });
     let words = words.into_iter().map(|(name, it)| (name.to_owned(), it.map(str::to_owned)));
     let phase_ms = |phase| run.critical_path.as_ref().map(|it| it.ms(phase));
-    // New columns go last, so that the released ones keep their positions.
+    // Add new CSV columns at the end, so that existing columns keep their positions across
+    // releases.
     let later = [
         ("group_gap_ms", run.group.map(|it| it.gap_ms)),
         ("rebalances", run.group.map(|it| it.rebalances as f64)),

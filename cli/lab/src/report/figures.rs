@@ -28,7 +28,8 @@ fn axis(scale: Scale, top: f64, height: f64) -> Markup {
     all(ticks.iter().enumerate().map(tick))
 }
 
-/// Whether to use a log scale, because one median is over twenty times another and would dwarf it.
+/// Whether the chart needs a log scale, which is the case if one system's median is more than
+/// twenty times another's.
 pub(super) fn needs_log(systems: &[(&SystemReport, &[f64])]) -> bool {
     let medians: Vec<f64> = systems.iter().filter_map(|(_, gaps)| median(gaps)).collect();
     worst(&medians) > 20.0 * medians.iter().copied().fold(f64::MAX, f64::min)
@@ -141,7 +142,8 @@ fn seconds(scale: Scale) -> Vec<(f64, String)> {
         .collect()
 }
 
-/// A time axis wide enough for every system's plotted repetition, the one with the median stall.
+/// Returns a time axis that is wide enough for the charts of all systems. Each system's chart shows
+/// its repetition with the median stall.
 fn whole(systems: &[(&SystemReport, &MedianRepeat)]) -> Scale {
     let mut scale = Scale::linear(0.0, 1.0);
     for (_, repeat) in systems {
@@ -153,8 +155,8 @@ fn whole(systems: &[(&SystemReport, &MedianRepeat)]) -> Scale {
     scale
 }
 
-/// Plots acknowledged records per second, one chart per system. Counting by arrival time shows the
-/// outage and then the backlog.
+/// Plots acknowledged records per second, one chart per system. Records are counted at the time of
+/// their acknowledgement, so the chart shows the outage followed by a catch-up burst.
 pub(super) fn throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: u32) -> Markup {
     let scale = whole(systems);
     let rates = systems.iter().flat_map(|(_, repeat)| &repeat.timeline.acked_per_s);
@@ -175,8 +177,8 @@ pub(super) fn throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: 
     all(strips)
 }
 
-/// The maximum latency in each time bucket, from the intended send time, as a client experiences
-/// it.
+/// Plots the maximum write latency in each time bucket, one chart per system. Latency is measured
+/// from each record's scheduled send time.
 pub(super) fn waiting(systems: &[(&SystemReport, &MedianRepeat)]) -> Markup {
     let scale = whole(systems);
     let longest = |repeat: &MedianRepeat| {

@@ -98,8 +98,9 @@ pub fn write_sweep(sweep: &SweepReport) -> Result<()> {
 fn read(folder: &Path) -> Result<Report> {
     let mut report: Report = read_json(&folder.join("report.json"))
         .context("specify the output directory of one experiment, or of one value of a sweep")?;
-    // Restore the names of incompletely measured metrics (`unobserved`) from the per-repeat result
-    // files, because earlier releases left them out of `report.json`.
+    // Fill in `unobserved`, the names of the metrics that were not fully measured, from the result
+    // files of the individual repetitions. A `report.json` from an earlier release lacks these
+    // names.
     for system in &mut report.systems {
         for run in report.runs.iter_mut().filter(|run| run.is_of(system)).collect::<Vec<_>>() {
             if let Ok(Some(cycle)) = Folder::existing(folder).done(&system.id, run.repeat) {

@@ -10,7 +10,7 @@ use history::Judgement;
 // The stylesheet and the icons are shared with the console.
 const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/style.css"));
 const SCRIPT: PreEscaped<&str> = PreEscaped(include_str!("page.js"));
-/// The plot markers of systems and the icons of verdicts.
+/// The SVG definitions of the systems' plot markers and of the pass, fail and unknown icons.
 pub(super) const MARKS: PreEscaped<&str> = PreEscaped(include_str!("../../../style/marks.svg"));
 /// The stylesheet of standalone SVG plots.
 pub(super) const PLOT_STYLE: PreEscaped<&str> = PreEscaped(include_str!("plot.css"));
@@ -35,7 +35,8 @@ pub(super) fn sign(verdict: Judgement) -> Markup {
     html! { svg viewBox="-12 -12 24 24" aria-hidden="true" { use href=(id) {} } }
 }
 
-/// The page header: the verdict with its detail, the main finding, and further content.
+/// Renders the report's header: the overall result with its `detail` text, the main `finding`, and
+/// the extra markup `more`.
 pub(super) fn hero(verdict: Judgement, detail: &str, finding: &str, more: Markup) -> Markup {
     let (class, word) = match verdict {
         Judgement::Pass => ("verdict pass", "Pass"),
@@ -119,10 +120,10 @@ impl Cell {
     }
 }
 
-/// Whether a row is highlighted as a failure, and its cells.
+/// A table row: whether it is highlighted as a failure, and its cells.
 pub(super) type Row = (bool, Vec<Cell>);
 
-/// A row's title, followed by its other cells.
+/// Builds the cells of a table row: the title cell, followed by `rest`.
 pub(super) fn cells(title: impl Render, rest: impl IntoIterator<Item = Cell>) -> Vec<Cell> {
     [Cell::text(title)].into_iter().chain(rest).collect()
 }
@@ -150,7 +151,7 @@ pub(super) struct Frame {
     pub title: String,
     /// The page header: the experiment's name and the time of the run.
     pub top: [String; 2],
-    /// The data for the script's tooltips.
+    /// The JSON data from which the page's script builds the chart tooltips.
     pub data: Option<serde_json::Value>,
 }
 

@@ -1,5 +1,5 @@
-//! Tracks overlapping faults. A server's state is derived from all active faults, so healing one
-//! does not heal another.
+//! Tracks the faults that are in effect, which may overlap. A server's state is derived from all
+//! faults that target it, so that ending one fault does not undo another.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,8 @@ impl ActiveFaults {
         self.on(server).map(|(_, act)| Process::under(act)).max().unwrap_or(Process::Running)
     }
 
-    /// The sum of the skews of a server's clock.
+    /// The server's total clock skew in milliseconds, summed over all active clock faults that
+    /// target it.
     pub(super) fn skew_ms(&self, server: ServerId) -> i64 {
         let skew = |(_, act)| if let Act::Clock { skew_ms } = act { i64::from(skew_ms) } else { 0 };
         self.on(server).map(skew).sum()

@@ -56,9 +56,10 @@ struct Write {
     accepted_us: Option<u64>,
 }
 
-/// Counts the acknowledged writes that started after the write of the current value had completed.
-/// Each should have replaced that value. Returns `None` if the cluster does not report the value,
-/// as with Redpanda.
+/// Counts the lost changes of the topic config, given its current value `now`. An acknowledged
+/// change is lost if it started after the change that set `now` had completed, because it should
+/// have replaced that value. Returns `None` if the cluster does not report the value, as with
+/// Redpanda.
 fn lost(writes: &[Write], now: Option<u64>) -> Option<u64> {
     let now = now?;
     let found = writes.iter().find(|write| write.value == now);
@@ -78,9 +79,9 @@ impl Requests {
         clock: RunClock,
         topology: &Topology,
     ) -> Self {
-        // Send less often on high-latency links. A Kafka broker forwards one admin request at a
-        // time, each taking at least two round trips, so its queue would otherwise grow until the
-        // cluster seemed to have no controller.
+        // Send admin requests less often on high-latency links. A Kafka broker forwards them to the
+        // controller one at a time, and each takes at least two round trips. At the normal rate,
+        // the broker's queue would grow until the cluster appeared to have no controller.
         let interval_us = INTERVAL_US.max(8 * topology.latency_max().as_micros() as u64);
         let gaps = Arc::new(Mutex::new(Gaps::new(1)));
         let writes = Arc::<Mutex<Vec<Write>>>::default();
@@ -163,7 +164,8 @@ async fn ask_on_schedule(
         let (gaps, writes) = (gaps.clone(), writes.clone());
         let value = FIRST_VALUE + number;
         lock(&writes).push(Write { value, begin_us: clock.now_us(), accepted_us: None });
-        // Send without waiting for earlier requests. The timeout caps those in flight at 100.
+        // Send each request without waiting for earlier ones. At most 100 are in flight, which is
+        // `TIMEOUT` divided by the send interval.
         asked.spawn(async move {
             let changed = tokio::time::timeout(TIMEOUT, change(&bootstrap, &topic, value)).await;
             let mut gaps = lock(&gaps);

@@ -21,7 +21,7 @@ pub struct Conditions {
     pub servers: BTreeMap<String, String>,
     /// The workload's parameters by name, such as `rate` and `readers`.
     pub workload: BTreeMap<String, u32>,
-    /// The preset of client properties, which explicit properties override.
+    /// The preset of client timeouts and backoffs that the workload's clients used.
     pub profile: Profile,
     /// The producer properties that differ from librdkafka's defaults.
     pub producer: BTreeMap<String, String>,
@@ -29,7 +29,8 @@ pub struct Conditions {
     pub consumer: BTreeMap<String, String>,
     /// Whether the lab enabled TLS and SASL.
     pub secure: bool,
-    /// Each region, with its servers and its one-way latencies.
+    /// One description per simulated region: its servers, and its one-way latency to each other
+    /// region.
     #[serde(default)]
     pub regions: Vec<String>,
 }

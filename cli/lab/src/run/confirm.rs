@@ -1,9 +1,9 @@
-//! Confirms over the network that a kill, a shutdown or a pause took effect.
+//! Confirms by network probes that a kill, a shutdown or a pause of a server took effect.
 //!
-//! A successful command proves nothing: it may have hit a wrapper script or another container. So
-//! the target must stay unresponsive until the fault ends, and the other brokers of an external
-//! cluster must keep responding. An open connection survives a pause but not an exit, which tells
-//! the two apart.
+//! The success of the command that injects the fault is not enough, because it may have signalled a
+//! wrapper script or the wrong container. The target must therefore stay unresponsive until the
+//! fault ends, and the other brokers of an external cluster must keep responding. A pause is
+//! distinguished from an exit by a connection opened before the fault, which survives only a pause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::system::System;
 
-/// A server that has not responded since the fault counts as unresponsive after this time.
+/// How long to wait for a probe response before a fault's target counts as unresponsive. Applies if
+/// the target has not responded at all since the fault.
 const SILENCE: Duration = Duration::from_millis(500);
 /// The probe timeout for a server that has responded since the fault. It is longer than `SILENCE`,
 /// because the server may only be slow.
@@ -30,7 +31,8 @@ const LATE_SILENCE: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server may keep responding after the command that stops it.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than any fault, so that a probe ends only with a response or a failed connection.
+/// The timeout of a liveness probe. It is longer than any fault, so that in practice a probe ends
+/// only with a response or a failed connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -45,14 +47,15 @@ enum Until {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Endpoints {
     addresses: BTreeMap<ServerId, Bootstrap>,
-    /// Whether the lab signals the processes directly, so that the operating system confirms each
-    /// signal.
+    /// True if the lab started the server processes and signals them directly, so that the
+    /// operating system confirms each signal. False for an external cluster.
     own_processes: bool,
 }
 
 impl Endpoints {
-    /// Looks up the endpoints before the first fault. The brokers of an external cluster must
-    /// respond now, or a missing response during a fault would prove nothing.
+    /// Looks up the servers' addresses before the first fault. For an external cluster, also checks
+    /// that its brokers respond, because otherwise their silence during a fault would not show that
+    /// the fault took effect.
     pub(super) async fn find(system: &dyn System) -> Result<Self> {
         let servers = system.servers()?.into_iter().map(|(id, _)| id);
         let bootstrap = system.bootstrap()?;
@@ -204,8 +207,9 @@ async fn stops_responding(
             let ended = async { drop(over.wait_for(|over| *over).await) };
             let waited = sleep(if has_responded { LATE_SILENCE } else { SILENCE });
             if own_process && !has_responded {
-                // Stop waiting as soon as the fault ends. The lab signalled this process directly,
-                // so it need not extend a short fault to confirm the effect.
+                // Stop waiting for a probe response as soon as the fault ends, instead of
+                // prolonging a short fault. The lab signalled this process directly, so the signal
+                // is known to have reached it.
                 tokio::select! { () = ended => {}, () = waited => {} }
             } else {
                 tokio::join!(ended, waited);
@@ -254,8 +258,8 @@ async fn responds(server: ServerId, address: &Bootstrap) -> bool {
         let opened = Connection::open(address, &address.credentials, PROBE_TIMEOUT).await;
         return !matches!(opened, Err(ClientError::Unreachable { .. }));
     }
-    // Half-close the connection. In any protocol, a running server then sends data or closes its
-    // side.
+    // Probe the server by half-closing a new connection. Whatever its protocol, a running server
+    // reacts by sending data or closing its side, but a paused server does not.
     let Ok(mut stream) = TcpStream::connect(&**address).await else { return false };
     stream.shutdown().await.is_ok() && stream.read(&mut [0]).await.is_ok()
 }

@@ -69,7 +69,8 @@ impl Seen {
         for &(role, pid, usage) in samples {
             resident_bytes.0 += usage.resident_bytes;
             resident_bytes.1 += if role == Role::ZooKeeper { usage.resident_bytes } else { 0 };
-            // A process that started after the first sample is measured from zero.
+            // Choose the baseline for this process's usage: its first sample if it was already
+            // running when the measurement began, or zero if it started later.
             let begin = if first { usage } else { Usage::default() };
             self.processes.entry(pid).or_insert((role, begin, usage)).2 = usage;
         }
@@ -115,8 +116,9 @@ fn look(system: &dyn System, seen: &Mutex<Seen>, first: bool) {
     let samples = running.iter().filter_map(|&(role, pid)| Some((role, pid, usage(pid)?)));
     let samples: Vec<_> = samples.collect();
     let mut seen = lock(seen);
-    // Mark the totals incomplete if a pid is unknown (0) or the first sample missed a process. A
-    // later miss only means that the process has just exited.
+    // Mark the resource usage totals as incomplete if a pid is unknown (0), or if a process could
+    // not be read in the first sample. A failure in a later sample only means that the process has
+    // just exited.
     seen.incomplete |=
         (first && samples.len() < running.len()) || running.iter().any(|(_, pid)| *pid == 0);
     seen.add(&samples, first);

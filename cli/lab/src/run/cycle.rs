@@ -1,4 +1,5 @@
-//! The result of one repeat. It is stored as JSON, and reports are generated from it.
+//! The result of one repetition of an experiment. It is stored as JSON, and reports are generated
+//! from it.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +14,8 @@ use super::replay::Replay;
 use super::setup::Setup;
 use history::Judgement;
 
-/// The result of one repetition of an experiment on one system. Times in `_us` or `_s` count from
-/// the first fault.
+/// The result of one repetition of an experiment on one system under test. Points in time, in
+/// fields that end in `_us` or `_s`, are relative to the first fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Cycle {
     /// The system's id, such as `raft`, `zookeeper` or `kafka-4.3`.
@@ -23,7 +24,7 @@ pub struct Cycle {
     pub name: String,
     /// Janus's metadata mode, `raft` or `zookeeper`. `null` for other systems.
     pub mode: Option<String>,
-    /// The repeat number, starting at 1.
+    /// Which repetition of the experiment this is, starting at 1.
     pub repeat: u32,
     /// The random seed of this repeat.
     pub seed: u64,
@@ -35,7 +36,7 @@ pub struct Cycle {
     pub build: String,
     /// Whether this repetition of the experiment passed, failed or was inconclusive.
     pub verdict: Judgement,
-    /// Why the repeat did not pass.
+    /// The reasons why this repetition of the experiment did not pass.
     pub reasons: Vec<String>,
     /// The number of acknowledged records.
     pub acknowledged: u64,
@@ -63,7 +64,7 @@ pub struct Cycle {
     pub cost: Cost,
     /// The acknowledged records that were lost.
     pub offending: Vec<Offending>,
-    /// What happened in the cluster, in order.
+    /// The cluster events, such as faults and leader changes, in chronological order.
     pub events: Vec<Event>,
     /// The names of the metrics that were not fully measured, and so are only lower bounds.
     #[serde(default)]
@@ -85,7 +86,8 @@ pub struct Cycle {
     /// Each kind of anomaly that was found, with its evidence.
     #[serde(default)]
     pub anomalies: Vec<Anomaly>,
-    /// The effective faults, timeouts and settings. Earlier releases did not record them.
+    /// The faults, timeouts and settings with which the system was tested. `None` in result files
+    /// from releases that did not record them.
     #[serde(default)]
     pub conditions: Option<Conditions>,
     /// The chain of server events that determined the outage's duration. `null` if the system's
@@ -114,7 +116,7 @@ pub struct Group {
     pub redelivered: u64,
 }
 
-/// One kind of anomaly in a repeat.
+/// One kind of anomaly, such as duplicates, that was found in a repetition of the experiment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anomaly {
     /// The name of the check, such as `duplicated`.
@@ -126,7 +128,8 @@ pub struct Anomaly {
 }
 
 impl Cycle {
-    /// Infers which metrics were not fully measured, because older result files do not list them.
+    /// Infers which metrics were not fully measured, and adds their names to `unobserved`. Needed
+    /// for result files from older releases, which do not list them.
     pub(super) fn infer_unobserved(&mut self) {
         let has_no_result = self.faults.is_empty();
         let mut add = |missing: bool, names: &[&str]| {
@@ -157,7 +160,8 @@ impl Unobserved {
         self.0.extend(missing.then(|| name.to_owned()));
     }
 
-    /// The metrics that at least one of these repeats did not fully measure.
+    /// Returns the union of the sets in `all`: the metrics that were not fully measured in at least
+    /// one repetition.
     pub fn of_any<'a>(all: impl Iterator<Item = &'a Self>) -> Self {
         Self(all.flat_map(|it| it.0.iter().cloned()).collect())
     }
@@ -194,13 +198,14 @@ pub struct Checks {
     pub inconsistent: u64,
     /// The number of times that consumers skipped records.
     pub skipped: u64,
-    /// Groups whose committed offset decreased.
+    /// The number of times that a committed offset of the consumer group decreased.
     pub committed_back: u64,
-    /// Leader epochs in which a partition had two leaders.
+    /// The number of leader epochs for which brokers reported two different leaders of the same
+    /// partition.
     pub two_leaders: u64,
-    /// Partitions whose replicas are not equal at the end.
+    /// The number of partitions whose replicas differ at the end of the run.
     pub replicas_differ: u64,
-    /// Acknowledged metadata changes that are missing at the end.
+    /// The number of acknowledged metadata changes that are missing at the end of the run.
     #[serde(default)]
     pub changes_lost: u64,
 }
@@ -219,8 +224,9 @@ pub struct Gaps {
     pub complete_ms: Option<f64>,
 }
 
-/// The phases from the fault to the end of the outage, in milliseconds. A phase that was not needed
-/// is 0. All are `null` if the servers reported no failover in that time.
+/// The duration of each failover phase, from the fault to the end of the outage, in milliseconds. A
+/// phase that did not occur is 0. All fields are `null` if the servers reported no failover during
+/// the outage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Phases {
     /// The time taken to detect the failure.
@@ -235,8 +241,8 @@ pub struct Phases {
     pub commit: Option<f64>,
     /// The time that the leader change took to reach the new leader.
     pub publish: Option<f64>,
-    /// The outage time not covered by the other phases, up to the first acknowledged write.
-    /// `critical_path` breaks it down.
+    /// The part of the outage, up to the first acknowledged write, that the other phases do not
+    /// cover. `Cycle::critical_path` has its individual steps.
     pub first_ack: Option<f64>,
 }
 
@@ -319,8 +325,8 @@ pub struct Acks {
     pub acks_ms: Vec<f64>,
 }
 
-/// The checker's self-test: it must detect one acknowledged record removed from a copy of the
-/// history.
+/// The result of the consistency checker's self-test. The test removes one acknowledged record from
+/// a copy of the recorded client operations, and the checker must report that record as lost.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judge {
     /// The record that the checker's self-test removed to simulate a loss. `None` if there was none
@@ -383,7 +389,7 @@ pub struct Offending {
     pub broker: Option<i32>,
     /// The leader epoch when the record was acknowledged.
     pub epoch: Option<i32>,
-    /// The value that consumers read at the lost record's offset.
+    /// The value of the different record that consumers read at the lost record's offset, if any.
     pub now: Option<u64>,
 }
 

@@ -17,14 +17,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The controller and ZooKeeper leader elections during one repetition of an experiment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elections {
-    /// How far the controller epoch rose. `null` if the system does not report it, or the mode was
-    /// switched.
+    /// The increase in the controller epoch during the run. `null` if the system does not report
+    /// the epoch, or if the cluster was switched between ZooKeeper mode and raft mode.
     pub controller: Option<u64>,
-    /// The leaders of the ensemble, in the order in which they were seen.
+    /// The IDs of the ZooKeeper servers that led the ensemble, in the order in which they were
+    /// observed.
     pub zookeeper_leaders: Vec<i32>,
-    /// The number of controller and ZooKeeper leader elections that no fault justified. `null` if a
-    /// non-transient fault targeted a controller or a ZooKeeper server, so that elections were
-    /// expected.
+    /// The number of controller and ZooKeeper leader elections that occurred although no such
+    /// server had failed. `null` if a fault other than a brief stall targeted a controller or a
+    /// ZooKeeper server, because elections are then expected.
     pub needless: Option<u64>,
 }
 

@@ -33,9 +33,10 @@ impl CriticalPath {
             Measure::Admin => (critical_path::of_admin_requests(events, outage), None),
             _ => (critical_path::of_writes(events, partition, outage), Some(partition.index)),
         };
-        // Pick the client settings to report as limiting the client's share of the outage. If a
-        // timeout detected the failure, the broker's connections stayed open, so clients also had
-        // to time out.
+        // Choose which client settings the report lists as limiting the client's recovery time. If
+        // the cluster detected the failure by a timeout, the failed broker's connections stayed
+        // open, so the clients also had to wait for a timeout. Otherwise the clients' backoffs
+        // apply.
         let settings = match path.of(Phase::Detect).any(|it| !it.settings.is_empty()) {
             true => ["socket.timeout.ms", "topic.metadata.refresh.interval.ms"],
             false => ["retry.backoff.max.ms", "reconnect.backoff.max.ms"],
@@ -52,8 +53,8 @@ impl CriticalPath {
         }
     }
 
-    /// Adds `linger.ms` and `transaction_ms` to the settings listed as limiting the client's share
-    /// of the outage, because both delay sends.
+    /// Adds `linger.ms` and `transaction_ms`, if they are nonzero, to the settings that the report
+    /// lists for the outage's client-side steps. Both delay sends, and so can lengthen those steps.
     pub(super) fn with_batching(mut self, conditions: &Conditions) -> Self {
         let linger_ms = conditions.producer.get("linger.ms").and_then(|it| it.parse().ok());
         let transaction_ms = conditions.workload.get("transaction_ms").map(|it| f64::from(*it));
@@ -70,14 +71,15 @@ impl CriticalPath {
         ms(self.steps.us(phase))
     }
 
-    /// Whether a change of the metadata ended the outage.
+    /// Whether the outage was ended by a failover: a committed leader or ISR change for writes, or
+    /// a controller election for admin requests.
     pub fn is_failover(&self) -> bool {
         let required = if self.partition.is_some() { Phase::Commit } else { Phase::Elect };
         self.steps.of(required).next().is_some()
     }
 
-    /// Sums the outage's steps by failover phase. Time in phases that `Phases` has no field for
-    /// goes to `first_ack`.
+    /// Sums the durations of the outage's steps by failover phase. A phase without its own field in
+    /// `Phases` is added to `Phases::first_ack`.
     pub(super) fn summary(&self) -> Phases {
         if !self.is_failover() {
             return Phases::default();

@@ -30,11 +30,14 @@ use crate::experiment::{Experiment, Timeouts};
 use crate::system::System;
 use history::{FinalRead, History};
 
-/// The maximum size of the log saved per server and repeat.
+/// The maximum size of the log output that is saved for each server in each repetition of the
+/// experiment.
 const LOG_BYTES_MAX: u64 = 4 << 20;
-/// The zstd level. Histories are repetitive text, so the fastest level is good enough.
+/// The zstd level for the files of recorded client operations. They are repetitive text, so the
+/// fastest level is good enough.
 const COMPRESSION: i32 = 1;
-/// The file name suffix of a saved operation history if the topic could not be fully read back.
+/// The suffix added to the name of a file of recorded client operations if the topic could not be
+/// read back in full at the end of the run.
 const PARTIAL: &str = "-partial";
 
 /// The options that must match when a run is resumed.
@@ -75,8 +78,8 @@ impl Folder {
             }
             let mut known: RunOptions = read_json(&run)?;
             if known.partitions == 0 {
-                // Assume that the partition count matches, because earlier releases did not store
-                // it.
+                // A run saved by an earlier release has no partition count, so assume that it
+                // matches the current one.
                 known.partitions = options.partitions;
             }
             let same = text::read(&experiment).is_ok_and(|it| same_settings(&it, text));
@@ -124,7 +127,7 @@ impl Folder {
     }
 
     /// Saves the definition of each system under test in `systems.json`. Fails if the directory
-    /// already has results for a system from a different definition.
+    /// already has results for a system with the same name but a different definition.
     pub(super) fn register(&self, systems: &[(&dyn System, Value)]) -> Result<()> {
         let path = self.path.join("systems.json");
         let mut known: BTreeMap<String, Value> =
@@ -175,7 +178,8 @@ impl Folder {
         self.path.join("cycles").join(format!("{system}-{repeat:03}.json"))
     }
 
-    /// The saved result of a repeat, if it has completed.
+    /// Loads the saved result of one repetition of the experiment. `None` if that repetition has
+    /// not completed.
     pub(crate) fn done(&self, system: &str, repeat: u32) -> Result<Option<Cycle>> {
         let path = self.cycle(system, repeat);
         let mut cycle: Option<Cycle> = path.exists().then(|| read_json(&path)).transpose()?;
@@ -217,7 +221,7 @@ impl Folder {
         write_compressed(&path, |file| Ok(application::file::write(history, BufWriter::new(file))?))
     }
 
-    /// Creates the directory for the logs of a repeat.
+    /// Creates the directory for the logs of one repetition of the experiment.
     pub(super) fn logs(&self, system: &str, repeat: u32) -> Result<PathBuf> {
         let folder = self.path.join(format!("logs/{system}-{repeat:03}"));
         fs::create_dir_all(&folder)

@@ -45,10 +45,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(super) struct Injected {
     pub what: String,
     pub servers: Vec<ServerId>,
-    /// The fault's scheduled start time. Faults with the same time are injected one by one.
+    /// The time at which the fault was scheduled to start. It may be injected slightly later,
+    /// because faults with the same start time are injected one at a time.
     pub due_us: u64,
     pub at_us: u64,
-    /// The servers whose pause ended with this fault, and when.
+    /// The paused servers that were resumed when this fault ended, each with the time of its
+    /// resumption.
     pub resumed: Vec<(ServerId, u64)>,
     pub until_us: Option<u64>,
     /// The fault's targets that returned to normal when it ended, because no other fault affected
@@ -57,13 +59,13 @@ pub(super) struct Injected {
     /// The partitions that the targets led when the fault was injected.
     pub led: BTreeSet<i32>,
     pub without_effect: Option<String>,
-    /// A broker that no fault has targeted, and that stopped responding during this one.
+    /// A broker that stopped responding during this fault although no fault had targeted it.
     pub bystander: Option<ServerId>,
     pub transient: bool,
     /// Whether the fault is an operation that runs to completion, such as a rolling restart.
     pub gradual: bool,
-    /// The error of a restart, replacement or mode switch, which must complete despite other
-    /// faults.
+    /// The error message if this fault is a rolling restart, broker replacement or mode switch that
+    /// did not complete. These operations must succeed even while other faults are active.
     pub failed: Option<String>,
 }
 
@@ -90,19 +92,20 @@ pub(super) struct Injector<'a> {
     application: Option<&'a Supervisor>,
     clock: RunClock,
     random: StdRng,
-    /// Which repeat this is, counted from 1.
+    /// The number of the current repetition of the experiment, starting at 1.
     number: u32,
-    /// The mode switch in progress.
+    /// The switch between ZooKeeper mode and raft mode that is in progress, if any.
     switch: Option<Switch>,
     network: NetworkFaults<'a>,
     endpoints: Endpoints,
     /// The faults currently in effect, shared with background tasks such as a rolling restart.
     active: Arc<Mutex<ActiveFaults>>,
-    /// Pairs of fault number and server, for each server that accessed its disk during that disk
-    /// fault.
+    /// The (fault number, server) pairs for which the server accessed its disk while that disk
+    /// fault was active. Used to detect disk faults that had no effect.
     disk_accesses: BTreeSet<(usize, ServerId)>,
-    /// For each clock fault, its targets' count of skewed clock reads at injection. If the count
-    /// does not grow, the fault had no effect.
+    /// For each clock skew fault, by fault number: how many skewed clock reads its targets had made
+    /// when it was injected. If that count has not grown when the fault ends, the fault had no
+    /// effect.
     clock_readings: BTreeMap<usize, u64>,
 }
 
@@ -145,7 +148,8 @@ impl<'a> Injector<'a> {
             let turn = waiting.clone().cycle().nth((self.number as usize - 1) / 2);
             drawn.retain(|index| faults[*index].during.is_none() || Some(*index) == turn);
         }
-        // A fault that waits for a step of a mode switch must be ordered after the switch.
+        // Order the faults that wait for a step of a ZooKeeper/raft mode switch last, so that they
+        // come after the fault that starts the switch.
         drawn.sort_by_key(|index| faults[*index].during.is_some());
         let mut steps: Vec<(u64, Step)> = Vec::new();
         for index in drawn {
@@ -153,7 +157,8 @@ impl<'a> Injector<'a> {
             let at_s = at_s + spread_s * self.random.random::<f64>();
             steps.push((begin_us + after(at_s), Step::Break(index)));
         }
-        // Of the faults that are due together, the first in the file goes first.
+        // Sort the faults so that those with the same start time are injected in their order in the
+        // experiment file. Faults that wait for a mode switch step go last.
         steps.sort_by_key(|(_, Step::Break(index) | Step::Restore { fault: index, .. })| {
             (faults[*index].during.is_some(), *index)
         });
@@ -228,8 +233,9 @@ impl<'a> Injector<'a> {
                         notify(Notice::Applied);
                     }
                     let is_pause = fault.act == Act::Pause;
-                    // Do not expect a paused broker's connections to survive if a later fault may
-                    // have killed that broker.
+                    // Take the connections that were opened before the fault. For a pause, skip the
+                    // check that they survived if a later fault targeted the same broker, because
+                    // that fault may have killed it.
                     let opened = connections.remove(&injected);
                     let opened = opened.filter(|_| !is_pause || !is_hit_again(&done[injected..]));
                     let (number, injected) = (injected, &mut done[injected]);
@@ -269,7 +275,8 @@ impl<'a> Injector<'a> {
         let targets = self.targets;
         let meant = targets.all(&fault.whom, &mut self.random).await?;
         let running = targets.running()?;
-        // Include servers that an overlapping fault has stopped, because that fault may end first.
+        // Target the running servers, and also those that another active fault has stopped, because
+        // the other fault may end before this one.
         let is_target = |id: &ServerId| running.contains(id) || self.process(*id) == Process::Down;
         let servers: Vec<ServerId> = meant.iter().copied().filter(is_target).collect();
         let from = targets.all(&fault.from, &mut self.random).await?;
@@ -301,8 +308,9 @@ impl<'a> Injector<'a> {
             self.switch = Some(Switch::begin(self.system.as_ref(), *old)?);
         }
         if let Some(step) = fault.during {
-            // Wait for the mode switch to reach `step`, then add the targeted controllers. Other
-            // targets were resolved in advance, because the switch's metadata freeze is short.
+            // Wait for the ZooKeeper/raft mode switch to reach `step`, then resolve the targets
+            // that name the old or new controller. All other targets were resolved beforehand,
+            // because a step such as the metadata freeze is short.
             let switch = self.switch.as_mut().context("no mode switch is in progress")?;
             switch.reach(step).await?;
             servers.extend(fault.whom.iter().filter_map(|whom| switch.controller(*whom)));
@@ -394,9 +402,9 @@ impl<'a> Injector<'a> {
                 self.set_disks(&injected.servers)?;
                 let mut idle = injected.servers.clone();
                 idle.retain(|id| !self.disk_accesses.contains(&(number, *id)));
-                // Mark the disk fault as ineffective unless at least one target, and every targeted
-                // broker, wrote to disk. Controllers and ZooKeeper servers may have nothing to
-                // write.
+                // Report the disk fault as having had no effect if no target wrote to disk, or if
+                // any targeted broker did not. An idle controller or ZooKeeper server is tolerated,
+                // because it may have nothing to write.
                 if idle == injected.servers || idle.iter().any(|id| id.role == Role::Broker) {
                     let why = format!("nothing was written to the disk of {}", names(&idle));
                     injected.without_effect.get_or_insert(why);
@@ -441,8 +449,8 @@ impl<'a> Injector<'a> {
         let mut has_application = self.has_application(&fault.from);
         if fault.from.is_empty() {
             from.extend(self.system.server_ids());
-            // Cut the application's links only if the fault isolates a region. Clients can still
-            // reach a single isolated server.
+            // Apply the network fault to the user's application only if the fault targets a whole
+            // region. When individual servers are isolated, clients can still reach them.
             has_application = self.experiment.application.region.is_some()
                 && fault.whom.iter().any(|it| it.region().is_some());
         }
@@ -504,8 +512,9 @@ impl<'a> Injector<'a> {
             .try_for_each(|id| Ok(disk::set(&self.disk(*id)?, lock(&self.active).disk(*id))?))
     }
 
-    /// Records which servers have hit their disk fault. Call this before changing their faults,
-    /// which deletes the marker file.
+    /// Records which of `servers` have accessed their disk while a disk fault was active. Call this
+    /// before changing a server's disk fault, because the change deletes the marker file that
+    /// indicates an access.
     fn note_disk_accesses(&mut self, servers: &[ServerId]) {
         for &server in servers {
             if self.system.bad_disk(server).is_some_and(|it| disk::was_noticed(&it)) {
@@ -560,8 +569,8 @@ async fn go_through(
     endpoints: &Endpoints,
     active: &Mutex<ActiveFaults>,
 ) -> Result<Completed> {
-    // Waits until no other fault keeps the server paused or down, because restarting it would end
-    // that fault early.
+    // This closure waits until no other fault keeps `server` paused or stopped. Restarting the
+    // server any sooner would end that fault early.
     let released = |server: ServerId| async move {
         while lock(active).process(server) != Process::Running {
             tokio::time::sleep(PAUSE).await;
@@ -609,8 +618,8 @@ pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> 
             Err(missing) if Instant::now() >= deadline => {
                 bail!("timed out after {} s: {missing}", limit.as_secs())
             }
-            // Back off for as long as the check took, so that polling does not slow down the
-            // recovery of a large cluster.
+            // Sleep for about as long as the health check took, so that polling does not slow down
+            // the recovery of a large cluster.
             Err(_) => tokio::time::sleep(asked.elapsed().clamp(PAUSE, PAUSE_MAX)).await,
         }
     }

@@ -13,7 +13,7 @@ pub struct Invocation {
     pub beside: Vec<String>,
     /// The arguments of `janus lab run` that have no field of their own in this struct.
     pub options: Vec<String>,
-    /// The number of the single repeat to run (`--only`).
+    /// The `--only` argument: the number of the single repetition of the experiment to run.
     pub only: Option<u32>,
     /// The command line of the user's application, given after `--`.
     #[serde(default)]
@@ -35,7 +35,8 @@ impl Invocation {
         words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
     }
 
-    /// The command that reruns one repeat. `mode` is its metadata mode, if it ran on Janus.
+    /// The command that reruns a single repetition of the experiment. `mode` is the metadata mode
+    /// (raft or ZooKeeper) if the repetition ran on Janus.
     pub fn of_repeat(&self, repeat: u32, mode: Option<&str>) -> Self {
         let same = Self { only: Some(repeat), ..self.clone() };
         match mode {

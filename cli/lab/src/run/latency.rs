@@ -1,5 +1,5 @@
-//! Latency percentiles during the faults, and the round trips that the links between servers
-//! achieved.
+//! Latency percentiles during the faults, and the round-trip times measured on the simulated links
+//! between servers.
 
 use std::ops::Range;
 
@@ -15,14 +15,15 @@ use crate::system::System;
 pub struct Latencies {
     /// The time from a record's scheduled send until its acknowledgement.
     pub write: Option<Latency>,
-    /// The latency of metadata changes through a broker. A failed change lasts until a later one
-    /// succeeds.
+    /// The latency of metadata changes (admin requests sent to a broker). A failed change counts as
+    /// lasting until a later one succeeds.
     pub admin: Option<Latency>,
     /// The round-trip times of the simulated links that had traffic in both directions.
     pub links: Vec<RoundTrip>,
 }
 
-/// The round trip between two servers, outside the faults.
+/// The configured and measured round-trip times between two servers, excluding the periods of
+/// faults.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RoundTrip {
     /// The names of the two servers whose round-trip time was measured.
@@ -33,7 +34,8 @@ pub struct RoundTrip {
     pub measured_ms: f64,
 }
 
-/// The percentiles of the operations, given as start and end, that started in `window_us`.
+/// Computes the latency percentiles of the operations that started within `window_us`. Each
+/// operation is given as its start and end time.
 pub(super) fn during(
     window_us: &Range<u64>,
     operations: impl Iterator<Item = (u64, u64)>,

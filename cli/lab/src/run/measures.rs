@@ -20,8 +20,10 @@ pub(super) fn longest(gaps: &[PhaseGap]) -> Option<Silence> {
     silences.copied().max_by_key(Silence::length_us)
 }
 
-/// The longest outage among the partitions that lost their leader, or among all if none did. On a
-/// busy machine another partition may have stalled for longer, for reasons unrelated to the fault.
+/// Returns the longest outage, with its partition index, among the partitions in `led`, whose
+/// leader was targeted by the fault. Falls back to all partitions if none of those stalled. The
+/// partitions in `led` are preferred because, on a busy machine, others may stall for unrelated
+/// reasons.
 pub(super) fn longest_led(
     outages: &[Option<Silence>],
     led: &BTreeSet<i32>,
@@ -48,12 +50,13 @@ pub(super) fn partitions(gaps: &[PhaseGap], led: &BTreeSet<i32>) -> Vec<Partitio
 pub(super) fn timeline(acks: &[Acknowledgement], fault_us: u64) -> Timeline {
     let first_us = acks.iter().map(|ack| ack.due_us).min().unwrap_or(fault_us);
     let last_us = acks.iter().map(|ack| ack.at_us).max().unwrap_or(fault_us);
-    // Use a round step length, so that the axis ticks are round too.
+    // Use a round length for the time buckets, so that the chart's axis ticks have round values.
     let length_us = (last_us.saturating_sub(first_us)).max(1) as f64;
     let fitting = [20_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 5_000_000, 60_000_000u64];
     let step_us = fitting.into_iter().find(|step| length_us / *step as f64 <= STEPS);
     let step_us = step_us.unwrap_or(600_000_000);
-    // Align a step boundary with the fault.
+    // Choose the timeline's start so that the fault falls exactly on a boundary between two time
+    // buckets.
     let before = fault_us.saturating_sub(first_us) / step_us;
     let from_us = fault_us - before * step_us;
     let steps = (last_us.saturating_sub(from_us) / step_us) as usize;

@@ -81,8 +81,9 @@ impl Said {
         !self.committed.is_empty()
     }
 
-    /// How often a broker that had not failed lost leadership; `None` if no broker reports epochs.
-    /// The partitions that a broker loses together count once.
+    /// Counts the false failovers: cases in which a broker that had not failed lost leadership.
+    /// Losing several partitions at the same time counts as one failover. Returns `None` if no
+    /// broker reports leader epochs.
     pub(super) fn false_failovers(&self, hits: &[Hit]) -> Option<u64> {
         let mut failovers = BTreeSet::new();
         for (((partition, _), (old, _)), ((next_partition, _), (new, at_us))) in

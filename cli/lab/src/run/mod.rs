@@ -80,8 +80,8 @@ pub struct Plan {
     pub folder: Folder,
     /// Whether the limits apply only to Janus. Other systems are then measured for comparison.
     pub limits_only_janus: bool,
-    /// Whether to run the remaining systems if one does not support the experiment. Either way,
-    /// such a run's verdict is unknown.
+    /// Whether to run the experiment on the remaining systems if one system does not support it.
+    /// With either setting, the run's overall result is then unknown.
     pub runs_partially: bool,
     /// The command that reproduces the run.
     pub invocation: Invocation,
@@ -123,14 +123,14 @@ pub enum Moment<'a> {
     Told {
         /// The ID of the system under test, such as `raft` or `kafka-4.3`.
         system: &'a str,
-        /// The repeat number, starting at 1.
+        /// Which repetition of the experiment is running, starting at 1.
         repeat: u32,
         /// The progress message to show to the user.
         what: &'a str,
     },
     /// One repetition of the experiment has finished.
     Ends(&'a Cycle),
-    /// A repeat with the user's application has finished.
+    /// One repetition of an experiment with the user's application has finished.
     ApplicationEnds(&'a application::ApplicationRun),
 }
 
@@ -153,7 +153,8 @@ pub struct Results {
 
 type Told<'a> = &'a (dyn Fn(Moment<'_>) + Send + Sync);
 
-/// Runs the remaining repeats, until `stopped` completes. Stops every process that it started.
+/// Runs the repetitions of the experiment that have no saved result, and ends early if the future
+/// `stopped` completes. Stops every process that it started.
 pub async fn run(
     plan: &Plan,
     told: Told<'_>,
@@ -205,7 +206,8 @@ async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results
         let (mut running, mut failed_to_start) = (BTreeSet::new(), BTreeSet::new());
         for (turn, repeat) in plan.repeats.iter().enumerate() {
             if turn > 0 {
-                // Alternate as A B B A, so that a gradual slowdown affects all systems equally.
+                // Reverse the order of the systems on each repetition (A B, B A, ...), so that a
+                // gradual slowdown of the host affects them equally.
                 systems.reverse();
             }
             for system in &systems {
@@ -236,7 +238,8 @@ async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results
                 }
                 let cycle = one(plan, system, *repeat, topics, told).await?;
                 if cycle.verdict != Judgement::Pass {
-                    // Stop the cluster, so that its state cannot affect the next repeat.
+                    // Stop the cluster, so that its state cannot affect the next repetition of the
+                    // experiment.
                     system.down().await?;
                     running.remove(&system.id());
                 }

@@ -41,8 +41,8 @@ impl Node {
     }
 }
 
-/// The links between targets and peers. Targets on the same side of a network partition still reach
-/// each other.
+/// Returns the one-way links between `targets` and `peers` that the network fault `act` affects. A
+/// network partition leaves the links between two targets intact.
 pub(super) fn links(act: Act, targets: &BTreeSet<Node>, peers: &BTreeSet<Node>) -> Vec<Link> {
     let (is_cut, way) = match act {
         Act::Cut(way) => (true, way),

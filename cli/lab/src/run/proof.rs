@@ -1,5 +1,6 @@
-//! The checker's self-test. One acknowledged record is removed from a copy of the history, and the
-//! checker must report that record and nothing else.
+//! The consistency checker's self-test. One acknowledged record is removed from a copy of the
+//! recorded client operations, and the checker must report that record as lost and report nothing
+//! else.
 
 use std::collections::{HashMap, HashSet};
 
@@ -19,8 +20,8 @@ pub(super) fn prove(
     let present = |send: &&Send| {
         !verdict.missing.iter().any(|it| it.value == send.value && it.key == history.name(send.key))
     };
-    // Do not pick a duplicated record, because removing it would also remove the `duplicated`
-    // finding.
+    // Exclude duplicated records as candidates for removal. Removing one would also change the
+    // checker's count of duplicates, which the self-test expects to stay the same.
     let duplicates = duplicates(history, verdict);
     let acknowledged: Vec<&Send> = history
         .operations()
@@ -48,8 +49,9 @@ pub(super) fn prove(
         judged.missing.iter().filter(|it| !verdict.missing.contains(it)).collect();
     let exactly = matches!(new.as_slice(), [one] if one.value == removed.value)
         && judged.lost.count == verdict.lost.count + 1;
-    // List the findings that removing the record may cause; any other is a false positive. Without
-    // a final read, a loss cannot be told from a skip.
+    // List the kinds of anomaly that removing the record may cause; a change in any other kind
+    // fails the self-test. Without a complete end-of-run read of the topic, the checker cannot
+    // distinguish a lost record from a skipped one.
     let expected: &[&str] = if final_read == FinalRead::Complete && verdict.skipped.count == 0 {
         &["lost"]
     } else {

@@ -1,5 +1,6 @@
-//! Checks an application's history (its recorded Kafka traffic) for anomalies. A finding names a
-//! cause only if the history has evidence for it.
+//! Checks an application's history (its recorded Kafka traffic) for anomalies, such as lost or
+//! duplicated records. An anomaly is attributed to a cause only if the history has evidence for
+//! that cause.
 
 mod pipeline;
 mod reads;
@@ -20,10 +21,11 @@ struct Evidence<'a> {
     expected: Expectations,
     partitions: BTreeMap<&'a Partition, PartitionEvents<'a>>,
     client_ids: BTreeMap<u64, &'a str>,
-    /// Whether a transaction committed, by producer ID, epoch and time.
+    /// Whether each transaction committed, keyed by producer ID, producer epoch and the time at
+    /// which the transaction ended.
     transaction_ends: BTreeMap<(i64, i16, u64), bool>,
-    /// The time of the first fault. Latencies count from here, so that the application's startup is
-    /// not an outage.
+    /// The time of the first injected fault. Only waiting after this time is measured, so that the
+    /// application's startup does not count as an outage.
     first_fault_us: Option<u64>,
     last_stop_us: Option<u64>,
 }

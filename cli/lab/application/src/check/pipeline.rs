@@ -37,8 +37,8 @@ pub(super) fn check(
     if open.iter().any(|key| !outputs.contains_key(key)) {
         verdict.incomplete.push(format!("{output} has records of an open transaction"));
     }
-    // Check whether duplicates or losses were already blamed on the application's producer, because
-    // the same records also show up as duplicate or missing output.
+    // Note whether the producer checks have already found duplicated or lost records. Such records
+    // also show up as duplicate or missing output, and must not be attributed to a second cause.
     let has = |kind| verdict.findings.iter().any(|it| it.kind == kind);
     let (has_duplicates, has_losses) = (has(FindingKind::Duplicated), has(FindingKind::Lost));
     for (partition, events) in evidence.partitions.iter().filter(|(it, _)| evidence.is_input(it)) {
@@ -57,8 +57,9 @@ pub(super) fn check(
                 _ => {}
             }
         }
-        // Blame early offset commits only if some output was sent after the commit of its input
-        // offset. Otherwise the application may just have dropped records.
+        // Detect whether the application commits input offsets before it sends the corresponding
+        // output. Without this evidence, missing output is not blamed on early commits, because the
+        // application may simply have dropped the records.
         let commits_first = log.records.iter().any(|it| {
             let commit = commit_times.range(it.offset.saturating_add(1)..).next();
             commit.is_some_and(|(_, at_us)| Some(at_us) < first_sent_us.get(&it.key))

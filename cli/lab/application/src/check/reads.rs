@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::{Cause, Evidence, FindingKind, Verdict};
 use crate::event::{Entry, Event, Log, State};
 
-/// How one record of the log reached the application.
+/// Whether, when and how often the application under test received one record of the log.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Delivery {
     pub count: u32,
@@ -17,8 +17,8 @@ pub(super) struct Delivery {
     is_uncommitted: bool,
 }
 
-/// Checks the application's reads of one partition. Returns, for each record in `log`, how it
-/// reached the application.
+/// Checks the application's reads of one partition. Returns, for each record in `log`, whether and
+/// how often the application received it.
 pub(super) fn check(
     evidence: &Evidence<'_>,
     entries: &[&Entry],
@@ -55,8 +55,9 @@ pub(super) fn check(
     {
         verdict.incomplete.push(format!("{partition} has lost some of the lab's input"));
     }
-    // Expect continuous reads only of the input topic, if there is one. The application may read
-    // other topics just once, to restore its state.
+    // Decide whether the application must keep consuming this partition. If the experiment names an
+    // input topic, only that topic qualifies, because the application may read other topics just
+    // once to restore its state.
     let is_followed =
         !starts.is_empty() && (evidence.expected.input.is_none() || evidence.is_input(partition));
     for (stored, delivery) in log.records.iter().zip(&mut deliveries) {

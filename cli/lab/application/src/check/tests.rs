@@ -1,4 +1,5 @@
-//! Each injected client bug must produce exactly the expected finding and cause.
+//! Tests of the application checker: each simulated client bug must be reported as exactly the
+//! expected anomaly and cause.
 
 use history::Judgement;
 
@@ -13,7 +14,7 @@ fn partition(topic: &str) -> Partition {
     Partition(topic.into(), 0)
 }
 
-/// A test's sequence of application events, one second apart.
+/// A builder for a test's sequence of application events, which are spaced one second apart.
 struct Run(History);
 
 impl Run {

@@ -26,18 +26,19 @@ pub struct Verdict {
     pub incomplete: Vec<String>,
 }
 
-/// All anomalies of one kind with one cause.
+/// A group of anomalies that have the same kind, such as duplicates, and the same cause.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
     pub kind: FindingKind,
     pub count: u64,
     pub cause: Option<Cause>,
     pub example: String,
-    /// Whether `application.allow` accepts this kind of finding, so that it does not fail the run.
+    /// Whether the experiment's `application.allow` setting lists this kind of anomaly. If so, the
+    /// anomaly does not fail the run.
     pub allowed: bool,
 }
 
-/// The client bug or misconfiguration that explains a finding.
+/// The client bug or misconfiguration that explains an anomaly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {

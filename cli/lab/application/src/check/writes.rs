@@ -1,17 +1,19 @@
 //! Compares what the application produced to a partition with the partition's log.
 //!
-//! Equal records are legal. A record counts as a retry only if an earlier attempt with the same
-//! content and timestamp was not acknowledged.
+//! An application may deliberately produce identical records. A record therefore counts as a retry
+//! only if an earlier attempt with the same content and timestamp was not acknowledged.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use super::{Cause, Evidence, FindingKind, Verdict};
 use crate::event::{Digest, Entry, Event, Log, Produce, State};
 
-/// A request must wait this long on a former leader before the request timeout is blamed.
+/// How long a Produce request must wait on a former leader before a write stall is attributed to
+/// the producer's request timeout.
 const STALE_WAIT_MIN_US: u64 = 1_000_000;
 
-/// A batch, with the time at which its outcome was known.
+/// One attempt to produce a batch: the time at which its outcome became known, in microseconds, and
+/// the batch.
 type Attempt<'a> = (u64, &'a Produce);
 
 /// One record that the application meant to produce, with all its retries.
@@ -60,8 +62,8 @@ fn merge_retries<'a>(attempts: &[Attempt<'a>]) -> Vec<Write<'a>> {
     let mut unacknowledged: HashMap<(Digest, i64), VecDeque<usize>> = HashMap::new();
     let mut acknowledged_sequences = HashSet::new();
     for &(at_us, batch) in attempts {
-        // Skip the retry of an acknowledged batch: a client may time out just as the response
-        // arrives.
+        // Ignore a resend of a batch that the proxy already saw acknowledged. The client resends
+        // such a batch if it times out just as the response arrives.
         if acknowledged_sequences.contains(&batch.producer) {
             continue;
         }
@@ -134,8 +136,8 @@ impl Checker<'_> {
 
     fn find_lost(&mut self, mut copies: HashMap<Digest, usize>) {
         let (log, mut claimed) = (self.log, HashSet::new());
-        // Go from newest to oldest: if two writes were acknowledged at one offset, the older was
-        // lost.
+        // Iterate from the newest write to the oldest, so that if two writes were acknowledged at
+        // the same offset, the older one is reported as lost.
         for write in self.writes.iter().rev() {
             let (at_us, batch) = write.last;
             let is_lost = match write.offset.map(|offset| (offset, log.at(offset))) {
@@ -169,7 +171,8 @@ impl Checker<'_> {
         ends.next().is_some_and(|(_, committed)| *committed)
     }
 
-    /// Finds duplicates in the log, and records that bypassed the proxy.
+    /// Finds records in the log that the application's recorded writes do not account for:
+    /// duplicates caused by retries, and records that bypassed the recording proxy.
     fn find_surplus(&mut self) {
         let mut meant: HashMap<Digest, (usize, Option<&Write<'_>>)> = HashMap::new();
         for write in self.writes {
@@ -224,8 +227,9 @@ impl Checker<'_> {
     fn measure(&mut self, stale_waits: &BTreeMap<u64, u64>) -> Vec<u64> {
         let (expected, mut latencies) = (&self.evidence.expected, Vec::new());
         for write in self.writes {
-            // Measure from the record's timestamp if that precedes its first send, because a
-            // disconnected producer buffers records where the proxy cannot see them.
+            // Measure the write latency from the record's timestamp if that is earlier than its
+            // first send. A disconnected producer buffers records, and the proxy cannot observe
+            // that waiting time.
             let created_ms = u64::try_from(write.timestamp.saturating_sub(expected.start_unix_ms));
             let from_us =
                 write.first.sent_us.min(created_ms.unwrap_or(u64::MAX).saturating_mul(1000));

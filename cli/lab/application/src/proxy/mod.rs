@@ -1,5 +1,6 @@
-//! A proxy with one port per broker. It replaces the brokers' addresses in responses with its own,
-//! so a client that bootstraps from it sends everything through it.
+//! The proxy that records an application's Kafka traffic. It listens on one port per broker, and
+//! replaces the broker addresses in responses with its own. A client that bootstraps from the proxy
+//! therefore sends all requests through it.
 
 mod session;
 #[cfg(test)]
@@ -41,21 +42,23 @@ pub struct Proxy {
 #[derive(Debug)]
 struct Shared {
     recording: Recording,
-    /// The proxy's port for each broker.
+    /// The port on which the proxy listens for each broker, by broker ID.
     ports: BTreeMap<i32, u16>,
     topic_names: Mutex<BTreeMap<Uuid, String>>,
-    /// Pending faults: each entry drops the next successful response of that API.
+    /// The pending lost-response faults. For each entry, the proxy drops the next successful
+    /// response of that API.
     to_lose: watch::Sender<Vec<ApiKey>>,
     last_connection: AtomicU64,
     open_connections: Semaphore,
 }
 
 impl Proxy {
-    /// The node ID of the application in `network`. All other nodes are broker IDs.
+    /// The ID that represents the application in the proxy's simulated `network`. Brokers are
+    /// represented by their broker IDs.
     pub const APPLICATION: i32 = -1;
 
-    /// Starts a proxy for brokers with these IDs and addresses. The first one gets `first_port`, if
-    /// it is not 0.
+    /// Starts a proxy for `brokers`, a map from broker ID to address. The listener for the first
+    /// broker binds `first_port`, or a free port if `first_port` is 0.
     pub async fn start(
         brokers: &BTreeMap<i32, String>,
         mut first_port: u16,
@@ -93,7 +96,8 @@ impl Proxy {
         Vec::from_iter(self.shared.ports.values().map(|port| format!("127.0.0.1:{port}"))).join(",")
     }
 
-    /// The links between the application and the brokers.
+    /// The simulated network between the application and the brokers, in which faults can be
+    /// injected.
     pub fn network(&self) -> &Network<i32> {
         &self.network
     }
@@ -126,7 +130,8 @@ impl Proxy {
 }
 
 impl Shared {
-    /// Removes one pending fault that drops a response of `api`. Returns whether there was one.
+    /// Consumes one pending lost-response fault for `api`. Returns true if there was one, in which
+    /// case the caller drops the response.
     fn take_loss(&self, api: ApiKey) -> bool {
         self.to_lose.send_if_modified(|apis| {
             apis.iter().position(|it| *it == api).map(|index| apis.remove(index)).is_some()

@@ -55,7 +55,8 @@ struct Pending {
     version: i16,
     correlation_id: i32,
     read_committed: bool,
-    /// The partitions whose end a ListOffsets request asks for.
+    /// The partitions for which this request, if it is a ListOffsets request, asks for the latest
+    /// offset.
     latest: Vec<Partition>,
     /// The events to record for this request. Their results are filled in only if a response
     /// reaches the application.
@@ -331,7 +332,8 @@ impl<'a> Session<'a> {
         frame.map(Some)
     }
 
-    /// Replaces brokers' addresses with the proxy's. Returns whether there were any.
+    /// Replaces the broker addresses in a response with the proxy's addresses. Returns true if any
+    /// address was replaced.
     fn redirect<'b>(
         &self,
         brokers: impl Iterator<Item = (i32, &'b mut Str, &'b mut i32)>,
@@ -395,7 +397,8 @@ impl<'a> Session<'a> {
         Ok(events)
     }
 
-    /// Notes the application's groups and transactional ID, whose coordinators a fault can target.
+    /// Records the group IDs and the transactional ID in a FindCoordinator request, so that faults
+    /// can target the application's coordinators.
     fn note_keys(&self, request: &FindCoordinatorRequest) {
         for key in request.coordinator_keys.iter().chain([&request.key]).filter(|it| !it.is_empty())
         {

@@ -27,7 +27,7 @@ pub(super) struct Single<'a> {
 
 type Median<'a> = (&'a SystemReport, &'a MedianRepeat);
 
-/// The display name of a `Measure`.
+/// The display name of the kind of client stall that `measure` selects.
 pub(super) fn gap_of(measure: Measure) -> &'static str {
     match measure {
         Measure::Writes => "write gap",

@@ -11,7 +11,8 @@ use crate::report::page::{Cell, Row, cells, figure, lead, note, section, style_o
 use crate::report::{comparison, differences, figures};
 use crate::run::cycle::{Group, Share};
 
-/// The number of records that must be due in a window for its throughput to be meaningful.
+/// The minimum number of records that must be scheduled in a time window for the throughput over
+/// that window to be meaningful.
 const WINDOW_RECORDS: f64 = 20.0;
 
 impl Single<'_> {
@@ -21,8 +22,9 @@ impl Single<'_> {
             return html! {};
         }
         let due_per_s = self.experiment.load.rate * self.experiment.load.partitions;
-        // Make the window span enough records and transactions that the send schedule alone does
-        // not make the throughput vary.
+        // Choose a throughput averaging window that spans at least `WINDOW_RECORDS` records and
+        // five transactions. In a shorter window, the send schedule alone would make the throughput
+        // fluctuate.
         let transaction_s = f64::from(self.experiment.load.transaction_ms) / 1000.0;
         let window_s = (WINDOW_RECORDS / f64::from(due_per_s.max(1))).max(5.0 * transaction_s);
         let step_s = medians.iter().map(|(_, it)| it.timeline.step_s).fold(0.001, f64::max);

@@ -1,4 +1,5 @@
-//! The verdict of a run and its evidence: lost records, events, checks and the checker's self-test.
+//! The report sections on a run's overall result and its evidence: lost records, cluster events,
+//! violation counts and the consistency checker's self-test.
 
 use client::words::{count, plural, thousands};
 use maud::{Markup, html};
@@ -13,7 +14,7 @@ use history::Judgement;
 
 /// The maximum number of lost records listed; the rest are in `report.json`.
 const RECORDS_SHOWN: usize = 100;
-/// The maximum number of repeats listed with their reason.
+/// The maximum number of failed or inconclusive repetitions that the report lists individually.
 const REPEATS_SHOWN: usize = 20;
 
 /// A counter in the report: its JSON field name, title, explanation and getter.
@@ -115,7 +116,7 @@ impl Single<'_> {
         }
     }
 
-    /// The repeats that did not pass, and why.
+    /// Renders the list of repetitions that did not pass, with their reasons.
     fn repeats(&self) -> Markup {
         let runs = self.report.runs.iter().filter(|run| run.verdict != Judgement::Pass);
         let passed = self.report.count(Judgement::Pass);

@@ -1,5 +1,5 @@
-//! The results of the standard suite: raft compared with ZooKeeper mode in each experiment, with
-//! confidence intervals.
+//! The results of the standard suite of experiments. For each experiment, compares the client
+//! stalls in raft mode and in ZooKeeper mode, with confidence intervals.
 
 mod page;
 
@@ -12,10 +12,11 @@ use super::data::{NotShown, Report, Run, SystemReport, median, together};
 use crate::experiment::Measure;
 use history::Judgement;
 
-/// The largest ratio between raft and ZooKeeper mode's stalls that counts as no difference. It was
-/// chosen before any run.
+/// The equivalence margin: if the stalls in raft mode and ZooKeeper mode differ by less than this
+/// factor, they count as equal. The value was fixed in advance, not tuned to the results.
 const BAND: f64 = 1.2;
-/// With fewer repeats than this, a comparison is inconclusive even if their results agree.
+/// The minimum number of repetitions needed to compare raft mode with ZooKeeper mode. With fewer,
+/// the comparison is reported as inconclusive.
 const REPEATS_MIN: usize = 4;
 
 /// The final report of the standard suite.
@@ -48,14 +49,14 @@ pub struct Compared {
     pub experiment: String,
     /// A short description of the experiment.
     pub about: String,
-    /// Which client stall is compared between systems: that of writes, reads, the consumer group or
-    /// admin requests.
+    /// The kind of client operation whose stalls are compared between the two metadata modes:
+    /// writes, reads, consumer group reads or admin requests.
     pub measure: Measure,
-    /// The combined verdict of all repeats.
+    /// The combined result (pass, fail or unknown) of all repetitions of the experiment.
     pub verdict: Judgement,
-    /// The median of the repeats' longest stalls in raft mode.
+    /// The median stall in raft mode, taken over the longest stall of each repetition.
     pub raft_ms: f64,
-    /// The median of the repeats' longest stalls in ZooKeeper mode.
+    /// The median stall in ZooKeeper mode, taken over the longest stall of each repetition.
     pub zookeeper_ms: f64,
     /// `zookeeper_ms` divided by `raft_ms`.
     pub ratio: f64,
@@ -65,7 +66,8 @@ pub struct Compared {
     pub high: f64,
     /// Whether the stalls in raft mode and ZooKeeper mode differ significantly.
     pub answer: Answer,
-    /// The number of repetitions with a pass or fail verdict, in whichever metadata mode has fewer.
+    /// The number of conclusive (passed or failed) repetitions. If raft mode and ZooKeeper mode
+    /// have different numbers, this is the smaller one.
     pub repeats: usize,
 }
 
@@ -75,7 +77,7 @@ pub struct Compared {
 pub enum Answer {
     /// One mode stalls longer than the other by more than the factor `BAND`, with 95 % confidence.
     Differs,
-    /// Inconclusive: more repeats are needed.
+    /// The comparison is inconclusive: the experiment needs more repetitions.
     Open,
     /// The stalls in raft and ZooKeeper mode differ by less than the factor `BAND`, with 95 %
     /// confidence.
@@ -120,8 +122,8 @@ impl Compared {
 }
 
 impl Suite {
-    /// Combines the reports of all experiments. `delivered` has those that ran with default
-    /// timeouts.
+    /// Combines the reports of all experiments in the suite. `delivered` holds the reports of the
+    /// experiments that ran with the default failure detection timeouts.
     pub fn new(
         reports: Vec<Report>,
         delivered: &[Report],

@@ -1,4 +1,5 @@
-//! The results of a sweep: one run for each value of a setting, and a plot for each metric.
+//! The results of a parameter sweep, which runs an experiment once for each value of one setting.
+//! Includes a plot for each metric.
 
 mod page;
 mod plot;
@@ -22,7 +23,7 @@ pub struct SweepReport {
     pub about: String,
     /// The combined verdict of the whole sweep.
     pub verdict: Judgement,
-    /// The key that was varied.
+    /// The key of the experiment setting that the sweep varied, such as `load.acks`.
     pub setting: String,
     /// The path of the HTML report.
     pub report: PathBuf,
@@ -82,7 +83,8 @@ pub struct Series {
 }
 
 impl Metric {
-    /// The metric's name in experiment files, title, unit and explanation.
+    /// Returns four strings for the metric: its name in experiment files, its title, its unit and
+    /// an explanation.
     fn words(self) -> [&'static str; 4] {
         match self {
             Self::Outage => ["outage", "Outage", "ms", "the gap that the fault caused"],
@@ -196,8 +198,8 @@ impl Plot {
 }
 
 impl SweepReport {
-    /// Combines one report per value of the varied setting. An interrupted sweep lacks the last
-    /// ones.
+    /// Builds a sweep's report from one report per value of the varied setting. If the sweep was
+    /// interrupted, the last values have no report.
     pub fn new(
         experiment: &Experiment,
         sweep: &Sweep,

@@ -9,15 +9,16 @@ use crate::report::page::{MARKS, PLOT_STYLE, style_of};
 
 /// The height of the plot area, in pixels.
 const HEIGHT: f64 = 240.0;
-/// An axis is logarithmic if its values span this factor.
+/// The ratio of largest to smallest value at which the x axis switches to a log scale. A y axis in
+/// milliseconds switches at three times this ratio.
 const LOG_FACTOR: f64 = 8.0;
 /// The margin at each end of the x axis, as a fraction of its width.
 const MARGIN: f64 = 0.1;
 /// The horizontal offset in pixels that keeps the markers of two systems from overlapping.
 const DODGE: f64 = 8.0;
 
-/// The x position of each sweep value, from 0 to 1, and whether the axis is numeric, so that a line
-/// may connect the points.
+/// Returns the x position of each sweep value, from 0 to 1, and whether the values are numeric.
+/// Points are connected by a line only on a numeric axis.
 fn positions(points: &[Point]) -> (Vec<f64>, bool) {
     let numbers = points.iter().map(|it| it.value.parse().ok().filter(|it: &f64| it.is_finite()));
     let numbers: Vec<f64> = numbers.collect::<Option<_>>().unwrap_or_default();

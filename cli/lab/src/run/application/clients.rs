@@ -85,7 +85,8 @@ impl Input {
     }
 }
 
-/// Records each new leader epoch. It never returns.
+/// Polls the brokers' metadata, and adds each new leader epoch of a partition to `recording`. Never
+/// returns.
 pub(super) async fn watch_leaders(bootstrap: Bootstrap, recording: Recording) {
     let mut epochs = BTreeMap::new();
     // Query the brokers round-robin, because an isolated broker has stale metadata.

@@ -19,18 +19,20 @@ use super::{Moment, Plan, Told};
 use crate::system::{System, Timeout};
 use repeat::Repeat;
 
-/// The result of one repeat. The field names are stable, because scripts read them.
+/// The result of one repetition of an experiment with a user's application. The field names are
+/// stable, because scripts read them.
 #[derive(Debug, Clone, Serialize)]
 pub struct ApplicationRun {
     /// The system's id, such as `raft`.
     pub system_id: String,
     /// The system's display name.
     pub name: String,
-    /// The repeat number, starting at 1.
+    /// Which repetition of the experiment this is, starting at 1.
     pub repeat: u32,
-    /// The combined verdict on the records, the faults, the application's exit status and `verify`.
+    /// The overall result (pass, fail or unknown). It combines the record checks, whether the
+    /// faults took effect, the application's exit status, and the result of the `verify` command.
     pub verdict: Judgement,
-    /// Why the repeat did not pass.
+    /// The reasons why this repetition of the experiment did not pass.
     pub reasons: Vec<String>,
     /// The checker's findings on the produced and consumed records.
     #[serde(flatten)]
@@ -39,13 +41,15 @@ pub struct ApplicationRun {
     pub faults: Vec<Broken>,
     /// The cluster's failure detection timeouts.
     pub timeouts: Vec<Timeout>,
-    /// Each region, with its servers and its one-way latencies.
+    /// One description per simulated region: its servers, and its one-way latency to each other
+    /// region.
     pub regions: Vec<String>,
     /// The directory with the output of the application.
     pub logs: PathBuf,
 }
 
-/// Runs the repeats until `stopped` completes. Stops every process that it started.
+/// Runs the experiment's repetitions with the user's application, and ends early if the future
+/// `stopped` completes. Stops every process that it started.
 pub async fn run(
     plan: &Plan,
     told: Told<'_>,

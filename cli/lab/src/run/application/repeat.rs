@@ -1,5 +1,5 @@
-//! One repeat: starts the application, injects the faults, lets it catch up, and reads everything
-//! back.
+//! Runs one repetition of an experiment with a user's application: starts the application, injects
+//! the faults, waits for the application to catch up, and reads all topics back.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,7 +26,7 @@ use crate::system::System;
 /// librdkafka's request timeout (60 s).
 const DEFAULT_TIMEOUT_S: u32 = 90;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The application has finished its output when it has written nothing for this long.
+/// How long the application must produce no output records before it is assumed to have finished.
 const QUIET_US: u64 = 2_000_000;
 
 pub(super) struct Observed {
@@ -213,8 +213,8 @@ impl<'a> Repeat<'a> {
             let consumed = self.wait_for(application, Progress::has_consumed_input).await;
             consumed.context("the application did not consume and commit all input; lower load.rate if it is slow")?;
         }
-        // The proxy cannot see records buffered in the application, so wait until its output is
-        // idle.
+        // Wait until the application has produced no output for `QUIET_US`, because it may have
+        // buffered records that the proxy has not seen yet.
         let (caught_up_us, output) = (
             self.recording.now_us(),
             self.experiment.application.output.as_deref().unwrap_or_default(),
