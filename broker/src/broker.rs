@@ -24,7 +24,7 @@ use crate::transactions::Transactions;
 /// Longer than any broker's uptime, but short enough to add to an `Instant` without overflow.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Settings that are read on every request, in the types that the code uses.
+/// The broker settings that every request reads, parsed once into typed values.
 pub struct Options {
     pub id: BrokerId,
     pub cluster_id: Arc<str>,
@@ -101,16 +101,16 @@ impl Broker {
         self.membership.images.load()
     }
 
-    /// Whether this broker's lease has expired, so that other leaders may have been elected for its
-    /// partitions. A local append then proves nothing; only followers that keep fetching show that
-    /// it still leads.
+    /// Whether this broker's lease with the controller has expired, so that other leaders may have
+    /// been elected for its partitions. In that state, only continued follower fetches prove that
+    /// this broker is still the leader.
     pub fn may_have_been_replaced(&self) -> bool {
         self.self_fencing.may_have_been_replaced()
     }
 
-    /// Whether this broker leads a partition according to its metadata, but no other ISR member
-    /// fetches from it any more. If the broker also [may have been
-    /// replaced](Broker::may_have_been_replaced), clients are sent to other brokers.
+    /// Whether this broker leads `partition` according to its metadata, but no other ISR member
+    /// fetches from it any more. If [`Broker::may_have_been_replaced`] is also true, clients are
+    /// sent to other brokers.
     pub fn has_lost_followers(&self, partition: &Partition) -> bool {
         self.self_fencing.has_lost_followers(partition)
     }

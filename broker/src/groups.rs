@@ -1,5 +1,5 @@
-//! The group coordinator of this broker: runs the state machine of `group_state` on the shared
-//! coordinator runtime.
+//! The group coordinator of this broker. It runs one `group_state` state machine (a shard) for each
+//! `__consumer_offsets` partition that the broker leads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,7 +53,8 @@ pub struct Background(Arc<Semaphore>);
 impl Background {
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let permit = self.0.acquire_owned().await;
-        // The closure holds the permit, because it keeps running if this future is dropped.
+        // Move the semaphore permit into the closure, because the blocking job keeps running even
+        // if this future is dropped.
         let finished = crate::blocking::run(move || {
             let _permit = permit;
             work()
@@ -117,7 +118,8 @@ impl Groups {
         self.runtime.follow(change);
     }
 
-    /// Sends a request to the coordinator shard of a group.
+    /// Sends a request to the coordinator of the `__consumer_offsets` partition that owns the
+    /// group.
     pub async fn call(&self, group_id: &str, request: Request) -> Reply {
         match self.partitions() {
             Some(_) if self.is_stale(group_id) => request.reject(GroupError::NotCoordinator),
@@ -128,20 +130,21 @@ impl Groups {
         }
     }
 
-    /// Whether this broker may have been replaced as the group's coordinator. A replaced
-    /// coordinator would let members keep partitions that its successor assigns to others.
+    /// Whether another broker may have taken over as the group's coordinator. If this broker kept
+    /// serving the group, members could keep partitions that the new coordinator assigns to others.
     fn is_stale(&self, group_id: &str) -> bool {
         self.self_fencing.may_have_been_replaced()
             && offsets_partition(&self.images.load(), group_id)
                 .is_some_and(|it| self.self_fencing.is_stale_coordinator(it))
     }
 
-    /// Sends a request to every shard on this broker.
+    /// Sends a request to the coordinator of every `__consumer_offsets` partition that this broker
+    /// leads.
     pub async fn call_all(&self, request: Request) -> Vec<Reply> {
         self.runtime.call_all(request).await
     }
 
-    /// Partitions group ids by their coordinator shard.
+    /// Buckets group ids by the `__consumer_offsets` partition that owns them.
     pub fn by_shard(&self, group_ids: Vec<Name>) -> BTreeMap<i32, Vec<Name>> {
         let partitions = self.partitions().unwrap_or(1);
         let mut by_shard: BTreeMap<i32, Vec<Name>> = BTreeMap::new();
@@ -156,12 +159,13 @@ impl Groups {
         self.images.load().topics.get(OFFSETS_TOPIC).map(|it| it.partitions)
     }
 
-    /// Notifies the shards that topics, configurations or feature levels have changed.
+    /// Notifies the group coordinator that topics, configurations or feature levels have changed.
     pub fn metadata_changed(&self) {
         self.runtime.metadata_changed();
     }
 
-    /// Notifies the shards that topics were deleted, so that they remove those topics' offsets.
+    /// Notifies the group coordinator that topics were deleted, so that it removes their committed
+    /// offsets.
     pub fn topics_deleted(&self) {
         self.runtime.topics_deleted();
     }

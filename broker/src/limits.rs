@@ -24,8 +24,9 @@ pub const ORDINARY_REQUEST_ELEMENTS: usize = 10_000;
 /// The limit on partitions in the fetch sessions of all clients.
 pub const SESSION_PARTITIONS: usize = 250_000;
 
-/// A client's fetch session is closed if more than this many partitions fail in one fetch. The
-/// cluster's size does not bound them, because they may be unauthorized or nonexistent.
+/// A client's fetch session is closed if more than this many partitions fail in one fetch. Without
+/// this limit, a client could fill its session with any number of unauthorized or nonexistent
+/// partitions.
 pub const SESSION_FAILED_PARTITIONS: usize = 32;
 
 /// The minimum number of bytes that a partly received request must deliver per
@@ -59,10 +60,10 @@ pub const ISR_QUEUE: usize = 4_096;
 /// The capacity of a fetcher's queue. Each item is the partition changes of one metadata update.
 pub const FETCHER_QUEUE: usize = 64;
 
-/// The capacity of a coordinator shard's request queue.
+/// The capacity of the request queue of the coordinator for one internal topic partition.
 pub const COORDINATOR_QUEUE: usize = 1_024;
 
-/// How many coordinator shards may replay their logs concurrently.
+/// How many coordinator partitions may replay their logs concurrently.
 pub const COORDINATOR_LOADS: usize = 2;
 
 /// The limits on partitions and groups that have their own series in /metrics.
@@ -72,8 +73,8 @@ pub const MEASURED_GROUPS: usize = 1_000;
 /// The largest batch that a coordinator compresses.
 pub const DECOMPRESSED_BYTES: usize = 64 << 20;
 
-/// How the open file limit is divided. The remainder is for outgoing connections and for files that
-/// are open only briefly.
+/// How the process's open file limit is divided between log files and accepted connections. The
+/// remainder is for outgoing connections and for files that are open only briefly.
 #[derive(Clone, Copy, Debug)]
 pub struct Descriptors {
     /// The file descriptors for segment and index files that stay open.

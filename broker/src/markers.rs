@@ -26,7 +26,7 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Requester {
     Coordinator,
-    /// A tool that aborts a hanging transaction.
+    /// An admin client, such as a tool that aborts a hanging transaction.
     Client,
 }
 
@@ -50,8 +50,9 @@ pub async fn write_markers(
             hosted.and_then(|it| it.append_marker(None, &marker, Some((&completion, slot)), now_ms))
         {
             codes[slot] = error.code();
-            // If the partition can be restored from a set-aside log, return REPLICA_NOT_AVAILABLE,
-            // so that the coordinator does not treat it as deleted.
+            // If this broker keeps an unserved log from which the partition can be restored, return
+            // REPLICA_NOT_AVAILABLE, so that the transaction coordinator does not treat the
+            // partition as deleted.
             if codes[slot] == ErrorCode::UnknownTopicOrPartition
                 && requester == Requester::Coordinator
                 && replicas.logs().strays().can_restore(topic, index)
@@ -115,8 +116,8 @@ async fn skip_superseded(
     Ok(code_of(&completion, 0).unwrap_or(ErrorCode::RequestTimedOut))
 }
 
-/// The group coordinator writes the markers of `__consumer_offsets`, because they commit or abort
-/// its pending offsets.
+/// Passes a transaction marker for `__consumer_offsets` to the group coordinator, which writes the
+/// marker and commits or aborts the pending offsets.
 async fn complete_offsets(groups: &Groups, partition: i32, marker: Marker) -> ErrorCode {
     let Marker { producer_id, producer_epoch, coordinator_epoch, commit, transaction_version } =
         marker;

@@ -68,8 +68,8 @@ impl Memory {
         self.unsent.fetch_sub(bytes, Relaxed);
     }
 
-    /// Reserves memory for a response that is yet to be built. Succeeds if it fits, or if at most
-    /// half of the response memory is in use.
+    /// Reserves memory for a response that is yet to be built. Succeeds if `bytes` fits within the
+    /// response memory limit, or if at most half of that limit is in use.
     pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
         let used = self.unsent.fetch_add(bytes, Relaxed);
         let charge = Charge { unsent: self.unsent.clone(), bytes };
@@ -101,7 +101,8 @@ impl Memory {
     }
 }
 
-/// A share of `janus.queued.max.response.bytes`, which is released on drop.
+/// Memory reserved for one response out of `janus.queued.max.response.bytes`. It is released on
+/// drop.
 pub struct Charge {
     unsent: Arc<AtomicUsize>,
     bytes: usize,

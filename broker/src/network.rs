@@ -1,4 +1,5 @@
-//! The listeners, their security and the connection limits, under the dynamic configuration.
+//! Applies dynamic configuration changes to the listeners, their security settings and the
+//! connection limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
@@ -14,10 +15,11 @@ use startup::{ListenerSecurity, Security};
 use tls::Trial;
 use tokio::sync::watch;
 
-/// The dynamic keys that affect the network.
+/// The prefixes of the dynamic config keys that affect listeners and connections.
 const KEY_PREFIXES: [&str; 5] = ["listener", "max.connection", "principal.", "sasl.", "ssl."];
 
-/// The dynamic values of the network keys: the cluster-wide default, then this broker's own.
+/// The dynamic values of the network config keys, as `[cluster-wide defaults, this broker's
+/// overrides]`.
 pub type Dynamic = [BTreeMap<String, String>; 2];
 
 pub struct Network {
@@ -156,10 +158,10 @@ impl Network {
         Ok(())
     }
 
-    /// Applies a fallback when [`Self::apply`] rejects the dynamic configuration at startup. It
-    /// retries without the dynamic listeners, which may conflict with an edited configuration file.
-    /// If that fails too, it returns the listeners to keep closed, because the static configuration
-    /// alone may be less secure. Blocks.
+    /// Applies a fallback when [`Self::apply`] rejects the dynamic configuration at startup. First
+    /// retries without the dynamically configured listeners, which may conflict with an edited
+    /// configuration file. If that also fails, returns the listeners that must stay closed, because
+    /// their static configuration may be less secure. Blocks the calling thread.
     pub fn fall_back(&self, mut dynamic: Dynamic) -> BTreeSet<String> {
         for values in &mut dynamic {
             values.remove("listeners");
@@ -206,8 +208,8 @@ impl Network {
     ) -> Result<(DynamicSettings, NetworkConfig), ConfigErrors> {
         let settings = self.settings.with_dynamic(default, own);
         let wanted = Listeners::of_broker(&settings, &config::host_name())?;
-        // Registered listeners must not change: controllers treat a closed port as a dead broker,
-        // and clients would still be sent to it.
+        // Reject changes to listeners that are registered with the controller. The controller would
+        // treat a closed port as a dead broker, and clients would still be directed to that port.
         let changed = self
             .registered
             .listeners

@@ -1,7 +1,7 @@
-//! Starting without failed log directories.
+//! Restarts the broker without its failed log directories.
 //!
-//! If a running broker cannot take a directory offline, as below `janus.version` 4, it executes
-//! itself again, and starts as after a crash with that directory missing.
+//! If a running broker cannot take a directory offline, for example below `janus.version` 4, it
+//! re-executes itself. The new process starts as if after a crash, with that directory missing.
 
 use std::env;
 use std::io;
@@ -16,8 +16,9 @@ use rustix::io::Errno;
 /// comma-separated, as in `log.dirs`.
 const VARIABLE: &str = "JANUS_OFFLINE_LOG_DIRS";
 
-/// The directories that failed before the broker re-executed itself, and those whose disk fails a
-/// write now. Empty if no directory would remain: opening them then reports the cause.
+/// Returns the log directories to start without: those that failed before the broker re-executed
+/// itself, and those that fail a test write now. Returns none if all have failed, so that opening
+/// them reports the cause.
 pub fn find(log_dirs: &[PathBuf]) -> Vec<PathBuf> {
     let inherited = env::var(VARIABLE).unwrap_or_default();
     let has_failed = |directory: &&PathBuf| {
@@ -42,7 +43,8 @@ pub fn find(log_dirs: &[PathBuf]) -> Vec<PathBuf> {
     if failed.len() < log_dirs.len() { failed } else { Vec::new() }
 }
 
-/// Replaces this process by one with the same arguments and process id. Returns only if that fails.
+/// Re-executes the broker with the same arguments and process id, but without the `offline` log
+/// directories. Returns only if the exec fails.
 pub fn restart_without(offline: &[PathBuf]) -> io::Error {
     let offline = Vec::from_iter(offline.iter().map(|it| it.to_string_lossy())).join(",");
     let execute = |program: PathBuf| {

@@ -1,9 +1,9 @@
 //! A connection to another broker's inter-broker listener.
 //!
-//! After TLS and the listener's SASL login, if any, comes the mechanism `JANUS`, whose token proves
-//! membership of the cluster and names the broker: only such a connection may fetch as a replica.
-//! The cluster id and node id of the peer are verified too, since a stale name can lead to another
-//! broker.
+//! After TLS and the listener's own SASL login, if any, the broker authenticates with the SASL
+//! mechanism `JANUS`. Its token proves cluster membership and identifies the broker, which is
+//! required to fetch as a replica. The peer's cluster id and node id are also verified, because a
+//! stale host name can resolve to another broker.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -59,7 +59,7 @@ pub struct PeerSecurity {
     pub log: LogLimit,
 }
 
-/// A failed exchange with another broker. The caller reconnects, to the leader at that time.
+/// A failed request to another broker. The caller reconnects, looking up the current leader first.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     #[error("broker {0} is not registered with listener {1}")]

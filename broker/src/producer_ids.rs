@@ -17,8 +17,9 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Hands out producer ids from a block that the controller has allocated to this broker.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
-    /// (generation when the block was requested, the block's unused ids). The generation increases
-    /// with each metadata recovery or switch of coordination mode.
+    /// The metadata generation in which the current producer id block was requested, and the
+    /// block's unused ids. The generation is a counter that increases with each recovery of lost
+    /// metadata and each switch between ZooKeeper and Raft.
     left: Mutex<(u32, Range<i64>)>,
 }
 
@@ -29,8 +30,9 @@ impl ProducerIds {
         // block.
         let (requested_in, left) = &mut *self.left.lock().await;
         let generation = membership.images.published().epoch.generation;
-        // Discard a block from before a metadata recovery. It may have come from a store that was
-        // restored from a backup, which assigns blocks that are already in use.
+        // Request a new block if this one is used up or predates a recovery of the cluster
+        // metadata. Such a block may have come from a metadata store that was restored from a
+        // backup, and so may contain ids that are already in use.
         if left.is_empty() || *requested_in != generation {
             *left = allocate(me, membership).await?;
             *requested_in = generation;

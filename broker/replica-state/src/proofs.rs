@@ -1,5 +1,6 @@
-//! Decides whether a log that is no longer assigned to this broker may be deleted. Its absence from
-//! the metadata is never enough: the store may be empty, old, or another cluster's.
+//! Decides whether a log that is no longer assigned to this broker may be deleted. Absence from the
+//! cluster metadata is never enough, because the metadata store may be empty or outdated, or may
+//! belong to another cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,13 +27,14 @@ pub enum Disposal {
     Keep,
 }
 
-/// An index of the controller's deletion proofs for one broker: records of topic deletions,
-/// reassignments and unclean elections, which determine whether a log may be deleted.
+/// An index of the deletion proofs that concern one broker. A deletion proof is the controller's
+/// record of a topic deletion, reassignment or unclean election. The broker uses these records to
+/// decide whether a log may be deleted.
 #[derive(Debug, Default)]
 pub struct Proofs {
     deleted: BTreeSet<Uuid>,
-    /// By topic id and partition, the leader epoch that began when a reassignment last removed the
-    /// replica from this broker.
+    /// The leader epoch that began when a reassignment last removed the replica from this broker,
+    /// keyed by topic id and partition.
     reassigned: BTreeMap<(Uuid, i32), i32>,
     /// The leader epoch of each partition's last unclean election, by topic id and partition.
     unclean: BTreeMap<(Uuid, i32), i32>,

@@ -25,7 +25,7 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
     Leading,
-    /// Follow this leader from now on.
+    /// The replica has become a follower of `leader` in `leader_epoch`.
     Following {
         leader: Option<BrokerId>,
         leader_epoch: i32,
@@ -71,9 +71,9 @@ pub struct IsrProposal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposed {
     Nothing,
-    /// A follower has caught up, but the metadata does not yet show its broker as active with the
-    /// broker epoch that its Fetch request carried. Further fetches change nothing, so check again
-    /// when the metadata changes.
+    /// A follower has caught up but cannot join the ISR yet: the metadata does not show its broker
+    /// as active with the broker epoch from its Fetch request. The caller should check again when
+    /// the metadata changes, not on the next fetch.
     Waits,
     Change(IsrProposal),
 }
@@ -86,7 +86,8 @@ pub struct Replica<P, R> {
     high_watermark: i64,
     /// The leader's high watermark in its last Fetch response; 0 before the first one.
     leader_high_watermark: i64,
-    /// How far the other replicas have compacted their logs, as last reported by the leader.
+    /// The offset up to which the other replicas have compacted their logs, as last reported by the
+    /// leader.
     removal_bound: i64,
     /// Whether the metadata lists this replica in the ISR.
     is_in_isr: bool,
@@ -96,8 +97,8 @@ pub struct Replica<P, R> {
     /// follower truncates its log there, keeps a backup, and fetches the records again
     /// ([`Replica::take_truncation_offset`]).
     damage: Option<i64>,
-    /// Whether this leader should resign because it could not repair a corrupt batch. The replica
-    /// does not truncate its log afterwards.
+    /// Whether this leader should resign because it could not repair a corrupt batch. Unlike
+    /// `damage`, this flag does not make the replica truncate its log once it is a follower.
     hands_over: bool,
     /// The end offset of the records that this leader acknowledged without replication (acks=1).
     leader_only_ack_offset: i64,
@@ -244,8 +245,8 @@ impl<P, R> Replica<P, R> {
         Applied::Following { leader, leader_epoch }
     }
 
-    /// Stops a replica that is closed or deleted: fails the delayed producers and wakes all
-    /// readers.
+    /// Stops a replica that is closed or deleted: fails its delayed produce requests and wakes its
+    /// delayed reads.
     pub fn end(&mut self, mut effects: impl FnMut(Effect<'_, P, R>)) {
         self.role = Role::Unassigned;
         self.fail_producers(&mut effects);
@@ -279,7 +280,8 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// Delays an acks=1 producer until the records below `offset` are synced, if a sync is due.
+    /// Delays an acks=1 produce request until the records below `offset` are flushed to disk.
+    /// Completes the request at once if `flush.messages` requires no flush.
     pub fn wait_for_flush(
         &mut self,
         offset: i64,
@@ -311,7 +313,8 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// Call it after an append on the leader. Wakes followers, and may advance the high watermark.
+    /// Handles an append to the leader's log: wakes delayed follower fetches, and may advance the
+    /// high watermark.
     pub fn appended(&mut self, log_end_offset: i64, mut effects: impl FnMut(Effect<'_, P, R>)) {
         self.readers.moved(Moves::LogEnd, &mut effects);
         self.advance_high_watermark(log_end_offset, &mut effects);
@@ -409,8 +412,8 @@ impl<P, R> Replica<P, R> {
             && (self.is_in_isr || mutants::active(Mutant::FollowerServesWhenCutOff))
     }
 
-    /// The follower among `candidates` to which this leader redirects a fetch: the most advanced
-    /// member of the ISR that has the offset. `consumer` identifies the connection.
+    /// Selects the preferred read replica (KIP-392) among `candidates`: the most caught-up ISR
+    /// member that has `offset`. `consumer` identifies the consumer's connection.
     pub fn read_replica(
         &mut self,
         consumer: u64,
@@ -421,7 +424,7 @@ impl<P, R> Replica<P, R> {
         leader.read_replica(consumer, offset, candidates)
     }
 
-    /// How far all other assigned replicas are known to have compacted their logs.
+    /// The offset up to which all other assigned replicas are known to have compacted their logs.
     pub fn removal_bound(&self) -> i64 {
         match &self.role {
             Role::Leader(leader) => leader.followers_compacted_offset(None),
@@ -518,8 +521,8 @@ impl<P, R> Replica<P, R> {
         matches!(&self.role, Role::Leader(leader) if leader.has_lagging_follower(log_end_offset))
     }
 
-    /// Clears a proposal that the controller has definitely rejected, if its epochs are still
-    /// current.
+    /// Clears a pending ISR proposal that the controller has definitely rejected. Does nothing if
+    /// the leader epoch or partition epoch has changed since the proposal.
     pub fn withdraw_isr(
         &mut self,
         proposal: &IsrProposal,
@@ -564,8 +567,8 @@ fn check_epoch(named: i32, current: i32) -> Result<(), Rejection> {
     }
 }
 
-/// The offset up to which a follower's log matches the leader's, given the leader's largest common
-/// `epoch` and its `end_offset` (KIP-101, KIP-279).
+/// The offset up to which a follower's log matches the leader's (KIP-101, KIP-279). `epoch` and
+/// `end_offset` are the diverging epoch and its end offset, as reported by the leader.
 ///
 /// `local` is the follower's largest epoch that is not above `epoch`, and its end offset.
 pub fn common_end(epoch: i32, end_offset: i64, local: (i32, i64), log_start_offset: i64) -> i64 {

@@ -14,8 +14,8 @@ pub struct FollowerLog {
     pub high_watermark: i64,
     /// The leader epoch of the last record.
     pub last_epoch: Option<i32>,
-    /// The offset from which this log may be the last copy of committed records, because an earlier
-    /// leader lacked them.
+    /// The offset from which this log may hold the only copy of committed records, because an
+    /// earlier leader lacked those records. `None` if there are no such records.
     pub hold: Option<i64>,
     pub is_compacted: bool,
 }
@@ -29,23 +29,25 @@ impl FollowerLog {
     }
 }
 
-/// Why a follower has stopped fetching: the leader of `leader_epoch` lacks its possibly committed
-/// records from `offset` on.
+/// Describes why a follower has stopped fetching: the follower has records from `offset` on that
+/// may be committed, but the leader of `leader_epoch` lacks them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Halt {
     pub leader_epoch: i32,
     pub offset: i64,
-    /// Whether the follower keeps the records as a stray, truncates, and resumes without an
-    /// operator. It does if nothing shows that the leader lacks a committed record.
+    /// Whether the follower recovers without an operator: it copies the diverging records to a
+    /// stray (a log that is kept but not served), truncates, and resumes fetching. True if there is
+    /// no evidence that the leader lacks a committed record.
     pub resumes: bool,
 }
 
-/// Checks whether acting on a Fetch response could delete committed records. Each check returns
-/// where to halt, or `None` to proceed.
+/// Checks whether acting on a Fetch response could make a follower delete committed records. Each
+/// check returns the offset at which the follower must halt (stop fetching), or `None` to proceed.
 #[derive(Debug, Default)]
 pub struct TruncationGuard {
     unclean_epoch: Option<i32>,
-    /// Whether this replica has been outside the ISR since the last eligible replica crashed.
+    /// Whether this replica has stayed outside the ISR since the partition's last electable replica
+    /// crashed. If so, it may have committed records that the leader lost in that crash.
     pub is_unreconciled: bool,
 }
 
@@ -59,8 +61,8 @@ impl TruncationGuard {
         self.unclean_epoch > log.last_epoch
     }
 
-    /// The offset at which the follower must halt, if any, when the leader reports that their logs
-    /// diverge at `offset`.
+    /// Handles a divergence from the leader's log at `offset`. Returns the offset at which the
+    /// follower must halt (stop fetching), or `None` if it may truncate.
     fn diverged(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
         let may_be_committed = offset < log.high_watermark
             || log.hold.is_some_and(|hold| offset <= hold)
@@ -68,8 +70,9 @@ impl TruncationGuard {
         halt_at(log, offset).filter(|_| may_be_committed)
     }
 
-    /// Decides whether the follower halts when a Fetch response has a diverging epoch. The logs
-    /// diverge at `offset`, and the last common epoch ends at `leader_end_offset` on the leader.
+    /// Decides whether the follower halts (stops fetching) instead of truncating when a Fetch
+    /// response has a diverging epoch. The logs diverge at `offset`, and the last common epoch ends
+    /// at `leader_end_offset` on the leader.
     pub fn diverging_epoch(
         &self,
         log: &FollowerLog,
@@ -82,7 +85,8 @@ impl TruncationGuard {
         Some(Halt { resumes, ..halt })
     }
 
-    /// Decides whether the follower halts when the leader lacks its records from `offset` on.
+    /// Decides whether the follower halts (stops fetching) instead of truncating, when the leader
+    /// lacks the follower's records from `offset` on.
     pub fn conflicting_records(
         &self,
         log: &FollowerLog,
@@ -99,19 +103,20 @@ impl TruncationGuard {
         halt_at(log, offset).map(|offset| Halt { leader_epoch, offset, resumes })
     }
 
-    /// The offset at which the follower must halt, if any, when its fetch offset is out of range
-    /// and it would restart at `leader_start_offset`.
+    /// Handles OFFSET_OUT_OF_RANGE. Returns the offset at which the follower must halt (stop
+    /// fetching), or `None` if it may discard its log and restart at `leader_start_offset`.
     pub fn out_of_range(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
-        // A fetch offset is also out of range if the leader does not know this log's last epoch,
-        // after an election from outdated metadata. So discard the log only if it ends below the
-        // leader's log start offset.
+        // Discard the log only if it ends below the leader's log start offset. OFFSET_OUT_OF_RANGE
+        // can also mean that the leader was elected from outdated metadata and lacks this log's
+        // last epoch.
         let is_behind = log.end_offset < leader_start_offset;
         let has_expired = is_behind && log.hold.is_none() && !self.missed_unclean_election(log);
         halt_at(log, log.start_offset).filter(|_| !has_expired)
     }
 
-    /// The offset at which the follower must halt, if any, although the leader accepted its fetch
-    /// offset. Acceptance does not verify the records below the leader's log start offset.
+    /// Handles a successful fetch. Returns the offset at which the follower must halt (stop
+    /// fetching), if any. A successful fetch does not prove that the leader ever had the follower's
+    /// records below `leader_start_offset`.
     pub fn accepted(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
         let held = log.hold?.max(log.start_offset);
         halt_at(log, held)

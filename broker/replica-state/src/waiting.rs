@@ -14,7 +14,7 @@ pub enum Effect<'a, P, R> {
     /// Notifies a delayed read that one of the partition's offsets has changed. The `u32` is the
     /// index under which the reader subscribed to the partition.
     Moved(&'a R, u32),
-    /// Wakes the reader, because the change that it waits for has occurred.
+    /// Wakes a delayed read, because the offset change that it waits for has occurred.
     Woken(&'a R),
 }
 
@@ -63,8 +63,8 @@ struct Subscription<R> {
     reader: R,
     index: u32,
     moves: Moves,
-    /// Whether the reader was notified of a change since its last read. This keeps duplicates out
-    /// of its list of changed partitions.
+    /// Whether the reader was notified of a change since its last read. This prevents the partition
+    /// from being added twice to the reader's list of changed partitions.
     notified: bool,
     /// Whether the reader was woken since its last read.
     woken: bool,
@@ -117,8 +117,9 @@ impl<R> Readers<R> {
         }
     }
 
-    /// Notifies all readers of a changed offset, and wakes those that wait for it. The others see
-    /// the change at their next read, which is how followers learn the high watermark.
+    /// Notifies all subscribed readers that an offset has changed, but wakes only the readers that
+    /// wait for that kind of offset. Readers that are not woken, such as followers after a high
+    /// watermark change, see the change at their next read.
     pub(crate) fn moved<P>(&mut self, moves: Moves, effects: impl FnMut(Effect<'_, P, R>)) {
         let is_either = matches!(moves, Moves::LogEnd | Moves::HighWatermark);
         self.notify(

@@ -39,7 +39,8 @@ use test_each_file::test_each_path;
 test_each_path! { in "broker/replica-state/tests/scripts" => run }
 
 fn run(path: &Path) {
-    // Use a relative path: the macro's absolute one is wrong if another checkout built this test.
+    // Use a relative path, because the absolute path that the test macro compiles in is wrong if
+    // this test was built in another checkout.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     goldenscript::run(&mut ScriptRunner::new(), path).expect("goldenscript failed")
 }
@@ -62,8 +63,8 @@ struct ScriptRunner {
     producers: u32,
     proposal: Option<IsrProposal>,
     reader: Session<String, ()>,
-    /// By partition, the sizes of the batches that the fetcher has not acknowledged. `sent` counts
-    /// how many of them are in flight.
+    /// The sizes of the batches that the fetcher has not acknowledged, keyed by partition name.
+    /// `sent` counts how many of these batches are in flight.
     batches: BTreeMap<String, VecDeque<usize>>,
     sent: BTreeMap<String, usize>,
 }
@@ -225,7 +226,8 @@ impl ScriptRunner {
         }
     }
 
-    /// Serves one fetch over many partitions, as the broker does.
+    /// Simulates one fetch of a fetch session, which adds the `named` partitions and reads up to
+    /// `bytes_max`. Returns the script output.
     fn poll(&mut self, bytes_max: usize, named: Vec<String>) -> String {
         let acknowledged = std::mem::take(&mut self.sent);
         for (name, count) in &acknowledged {

@@ -78,7 +78,7 @@ pub(super) async fn delete_acls(
     DeleteAclsResponse { filter_results: results.collect(), ..Default::default() }
 }
 
-/// Returns the deleted ACLs of each filter.
+/// Deletes the ACLs that match `filters`. Returns the deleted ACLs, or an error, for each filter.
 async fn delete(
     context: &Context,
     filters: &[DeleteAclsFilter],

@@ -136,8 +136,8 @@ async fn alter(
     results.collect()
 }
 
-/// Validates a group's timeouts here, because their limits are broker settings that the controller
-/// does not know.
+/// Validates the timeouts in a group config change. The broker does this because the limits are
+/// broker settings, which the controller does not have.
 fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs, ApiError> {
     if let ConfigResource::Group(_) = command.resource {
         let image = context.broker.image();
@@ -153,8 +153,8 @@ fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs,
     Ok(command)
 }
 
-/// Validates a listener change here, because only this broker can check the ports and files that it
-/// needs.
+/// Validates a change to the listener configs. The broker does this because the controller cannot
+/// check the broker's ports and files.
 async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), ApiError> {
     let broker = context.broker.clone();
     let Some(dynamic) = broker.network.preview(&broker.image(), change) else { return Ok(()) };
@@ -165,8 +165,8 @@ async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), A
     }
 }
 
-/// Kafka returns INVALID_CONFIG only for topics and groups, and INVALID_REQUEST for other resources
-/// (KAFKA-13609).
+/// Maps an error to the code that Kafka returns: INVALID_CONFIG only for topics and groups, and
+/// INVALID_REQUEST for other resources (KAFKA-13609).
 fn to_kafka_error(resource: &ConfigResource, error: ApiError) -> ApiError {
     match (error.code, resource) {
         (_, ConfigResource::Topic(_) | ConfigResource::Group(_)) => error,
@@ -184,7 +184,8 @@ fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<Alter
         ResourceType::Group if change.name.is_empty() => {
             return Err(ApiError::invalid_request("Default group resources are not allowed."));
         }
-        // Accept a request to cordon another broker, which may be down and unable to receive it.
+        // Accept a request to cordon another broker (exclude it from replica placement), because
+        // that broker may be down and unable to receive the request itself.
         ResourceType::Broker if !options.replace && is_cordon(change) => {
             resource(change.kind, &change.name, change.name.parse().unwrap_or(me))?
         }
@@ -242,7 +243,8 @@ fn operations(change: &Change) -> Result<Vec<(String, ConfigOperation)>, ApiErro
     operations.collect()
 }
 
-/// Whether a change only cordons or uncordons a whole broker, which that broker need not validate.
+/// Whether a change only sets `cordoned.log.dirs` to `*` or deletes it. Such a change needs no
+/// validation by the broker that it applies to.
 fn is_cordon(change: &Change) -> bool {
     let [(key, operation, value)] = &change.operations[..] else { return false };
     &**key == "cordoned.log.dirs"

@@ -40,7 +40,8 @@ pub(super) async fn alter_partition_reassignments(
         }
     }
     let outcomes = forward(&context, &commands, request_timeout(request.timeout_ms)).await;
-    // Kafka's clients retry a top-level NOT_CONTROLLER, but not a partition-level one.
+    // Return NOT_CONTROLLER as the top-level error, because Kafka's clients do not retry it as a
+    // partition-level error.
     let is_not_controller = |error: &&ApiError| error.code == ErrorCode::NotController;
     if let Some(error) = outcomes.iter().filter_map(|it| it.as_ref().err()).find(is_not_controller)
     {

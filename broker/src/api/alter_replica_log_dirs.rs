@@ -22,7 +22,8 @@ pub(super) async fn alter_replica_log_dirs(
             return ErrorCode::KafkaStorageError;
         }
         let Some(to) = directories.find(path) else { return ErrorCode::LogDirNotFound };
-        // Kafka's reassignment tool retries this error until the replica has been created.
+        // Return REPLICA_NOT_AVAILABLE for an unknown topic, because Kafka's reassignment tool
+        // retries that error until the replica has been created.
         let Some(topic) = image.topics.get(topic) else { return ErrorCode::ReplicaNotAvailable };
         match replicas.moves().request((topic.id, partition), to) {
             Ok(()) => ErrorCode::None,

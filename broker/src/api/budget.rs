@@ -1,8 +1,8 @@
-//! Bounds the memory and the time that one request can cause.
+//! Limits the memory and CPU time that the broker spends on one request.
 //!
-//! Both depend on the number of elements in a request rather than on its size: one byte can name a
-//! group, whose response takes hundreds. The limits grow with the cluster, so a request that names
-//! every partition always fits.
+//! The limits count array elements rather than bytes, because a one-byte group id can cause
+//! hundreds of bytes in the response. They grow with the cluster, so a request that names every
+//! partition is always accepted.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,8 @@ use crate::memory::Charge;
 const ELEMENTS_PER_PARTITION: usize = 5;
 /// The estimated memory for one array element of a request, its handler state and its response.
 const BYTES_PER_ELEMENT: usize = 1 << 10;
-/// How many array elements a long-polling fetch may have besides those for its partitions.
+/// How many array elements a long-polling Fetch request may have in addition to its per-partition
+/// allowance ([`ELEMENTS_PER_PARTITION`]).
 const WAITING_ELEMENTS: usize = 256;
 /// How many duplicate resources in one request get their own entry in the response.
 const REPETITIONS_MAX: usize = 16;
@@ -72,8 +73,9 @@ impl Budget {
     }
 }
 
-/// Whether this Fetch request may long-poll. It may not if it has far more array elements than
-/// `partitions` accounts for: they would stay in memory while it waits, and no ACL restricts them.
+/// Whether this Fetch request may long-poll. Returns false if the request has far more array
+/// elements than its `partitions` need, because an unauthorized client could otherwise hold that
+/// memory for the whole wait.
 pub(super) fn may_wait(context: &Context, partitions: usize) -> bool {
     let existing = || partitions.min(context.broker.image().partitions.len());
     context.request_elements <= WAITING_ELEMENTS

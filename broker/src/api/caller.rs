@@ -15,7 +15,7 @@ use super::rejected_batches::RejectedBatches;
 use crate::clock::monotonic_ms;
 use crate::throttle::Throttle;
 
-/// A longer client id is accepted, but truncated to this length.
+/// The maximum stored length of a client id. A longer id is accepted, but truncated.
 const CLIENT_ID_BYTES_MAX: usize = 512;
 
 const NEVER: i64 = i64::MAX;
@@ -30,7 +30,8 @@ pub struct Caller {
     pub address: SocketAddr,
     /// Whether Fetch responses to consumers may use zero-copy (`janus.fetch.zero.copy.enable`).
     pub accepts_files: bool,
-    /// Notified when the calling broker sends another request, which ends its waiting fetch.
+    /// Notified when a peer broker sends another request on this connection, so that its
+    /// long-polling Fetch returns at once.
     pub next_request: Notify,
     pub(super) throttle: Throttle,
     /// The client id of the first request.
@@ -39,8 +40,8 @@ pub struct Caller {
     broker: OnceLock<BrokerId>,
     /// When the SASL session expires, on the monotonic clock.
     session_end_ms: AtomicI64,
-    /// The rejected Produce batches that the client will resend. Only the connection's task locks
-    /// it.
+    /// The rejected Produce batches that the client is expected to resend. Only the connection's
+    /// own task locks this mutex.
     rejected_batches: Mutex<RejectedBatches>,
 }
 
@@ -60,8 +61,9 @@ impl Caller {
         }
     }
 
-    /// Copies the client id of a request, because a slice would keep the whole frame in memory.
-    /// Clients use one id for all requests, so the first copy is reused.
+    /// Returns an owned copy of a request's client id, because a slice would keep the whole request
+    /// buffer in memory. The copy made for the connection's first request is reused, since clients
+    /// send the same id every time.
     pub(super) fn client_id(&self, sent: &str) -> Str {
         let sent = &sent[..sent.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
         let first = self.client_id.get_or_init(|| Str::from(sent));

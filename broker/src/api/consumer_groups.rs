@@ -79,7 +79,7 @@ pub(super) async fn describe(
         results.extend(expect_reply!(reply, Reply::DescribeConsumerGroups));
     }
     results.insert(Name::default(), Err(GroupError::InvalidGroupId));
-    // List the groups in request order.
+    // List the groups in the order in which the request names them.
     let groups = ids.iter().filter_map(|id| {
         let mut group = wire::described_consumer_group(id, results.remove(id)?);
         if request.include_authorized_operations && group.error_code == 0 {

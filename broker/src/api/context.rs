@@ -13,7 +13,7 @@ use crate::clock::monotonic_ms;
 use crate::control::Requester;
 use crate::limits::SHARED_FRAME_BYTES;
 
-/// How often a waiting request that holds memory checks whether others need it.
+/// How often a long-polling request checks whether other requests need the memory that it holds.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The broker, the caller and the header fields of one request.
@@ -30,8 +30,8 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// Resolves when a wait whose length the client chose must end: its session has expired, or
-    /// other requests need the memory that this one holds.
+    /// Resolves when a long poll or similar wait must end early: the client's SASL session has
+    /// expired, or other requests need the memory that this request holds.
     pub(super) async fn must_stop_waiting(&self) {
         let memory = &self.broker.memory;
         let holds_memory =
@@ -58,7 +58,8 @@ impl Context {
             principal: principal.to_string(),
             address: address.to_string(),
             client_id: id.to_owned(),
-            // The versions that support THROTTLING_QUOTA_EXCEEDED (KIP-599).
+            // Reject requests over the mutation quota only in versions that support
+            // THROTTLING_QUOTA_EXCEEDED (KIP-599).
             strict_quota: matches!(
                 (self.api, self.version),
                 (ApiKey::CreateTopics, 6..)
@@ -74,7 +75,8 @@ impl Context {
         }
     }
 
-    /// Writes a destructive action that no controller sees to the audit log.
+    /// Writes `action` to the audit log. Used for destructive actions that this broker performs
+    /// without involving the controller.
     pub(super) fn audit(&self, action: std::fmt::Arguments<'_>) {
         let Requester { principal, client, .. } = self.requester();
         tracing::info!(target: security::AUDIT_TARGET, "{principal} ({client}) {action}");

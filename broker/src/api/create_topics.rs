@@ -163,8 +163,8 @@ fn actual_counts(records: &[Record]) -> Option<(i32, i16)> {
     Some((partitions, factor))
 }
 
-/// Warns if a default in this broker's configuration had no effect, because the controller sets
-/// another.
+/// Warns if this broker's `num.partitions` or `default.replication.factor` had no effect on a new
+/// topic, because the controller is configured with a different value.
 fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &Settings) {
     let Some((partitions, factor)) =
         actual_counts(records).filter(|_| command.assignments.is_empty())

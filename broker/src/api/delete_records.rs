@@ -18,7 +18,7 @@ use super::error::ApiError;
 use super::forward::request_timeout;
 use crate::replica::{Moves, Partition, ReplicaError, Signal, is_internal};
 
-/// The requested offset that means the high watermark.
+/// The special offset in a DeleteRecords request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 const NO_LOW_WATERMARK: i64 = -1;
 /// How often a waiting request checks for fenced brokers, whose replicas it does not wait for.
@@ -114,7 +114,8 @@ fn delete(
     Ok((partition, required))
 }
 
-/// A deletion that is done on the leader and waits for the followers.
+/// A record deletion in one partition that the leader has completed and the followers have yet to
+/// apply.
 struct Deletion {
     partition: Arc<Partition>,
     /// The offset that the low watermark must reach.
@@ -124,7 +125,8 @@ struct Deletion {
 }
 
 impl Deletion {
-    /// Updates the partition's result. Returns true once it is final.
+    /// Updates `result` with the progress of the deletion. Returns true once the deletion has
+    /// completed or failed.
     fn update(&self, image: &ClusterImage, result: &mut DeleteRecordsPartitionResult) -> bool {
         let is_alive = |id| image.brokers.get(&id).is_some_and(|it| !it.fenced);
         let low_watermark = self.partition.low_watermark(self.key, is_alive);

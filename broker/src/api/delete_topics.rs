@@ -106,7 +106,7 @@ fn select(
     let mut accepted = Vec::new();
     let mut rejected = Vec::new();
     for it in wanted {
-        // Identical entries get a single result.
+        // Return a single result for duplicate entries in the request.
         let Some(occurrences) = occurrences.remove(&(it.name.clone(), it.topic_id)) else {
             continue;
         };
@@ -139,7 +139,8 @@ fn command(wanted: &DeleteTopicState, id: Uuid) -> Command {
     Command::DeleteTopic { topic }
 }
 
-/// Builds the result for one topic. On success it has both the name and the id.
+/// Builds the DeleteTopics result for one topic. A successful result has both the topic's name and
+/// its id.
 fn deleted(
     image: &ClusterImage,
     wanted: &DeleteTopicState,

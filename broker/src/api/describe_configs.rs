@@ -19,7 +19,7 @@ use crate::replica::dynamic_settings;
 /// The limit on config entries in one response. This many take about 100 MB.
 const ENTRIES_MAX: usize = 500_000;
 
-/// Config sources of the Kafka protocol that [`Source`] does not have.
+/// Kafka protocol codes of the config sources that have no [`Source`] variant.
 const CLIENT_METRICS: i8 = 7;
 const GROUP: i8 = 8;
 
@@ -83,7 +83,7 @@ pub(super) async fn describe_configs(
     DescribeConfigsResponse { results, ..Default::default() }
 }
 
-/// A null or empty key list selects all keys.
+/// Whether the request asks for the config key `name`. A null or empty key list selects all keys.
 fn is_wanted(wanted: &DescribeConfigsResource, name: &str) -> bool {
     let keys = wanted.configuration_keys.as_deref().unwrap_or_default();
     keys.is_empty() || keys.iter().any(|it| it == name)
@@ -136,7 +136,7 @@ fn defaults(own: &BTreeMap<String, String>) -> Vec<Entry> {
     entries.collect()
 }
 
-/// The entry of a key that is listed only when it is set explicitly.
+/// Builds the config entry for a key that DescribeConfigs lists only when it is set explicitly.
 fn explicit(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> Entry {
     let (name, value) = (Str::from(name), value.filter(|_| !key.is_sensitive()).map(String::from));
     let synonyms = vec![(name.clone(), value.clone(), source)];
@@ -150,8 +150,8 @@ fn explicit(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> E
     }
 }
 
-/// The unknown keys in a broker's dynamic configuration: its own, then those of the cluster-wide
-/// default.
+/// Builds entries for the unrecognized keys in a broker's dynamic configuration: first the
+/// per-broker keys in `own`, then the cluster-wide defaults.
 fn unknown(image: &ClusterImage, own: &BTreeMap<String, String>) -> Vec<Entry> {
     let cluster_wide = image.configs.get(&ConfigResource::BrokerDefault);
     let cluster_wide =

@@ -42,7 +42,8 @@ pub(super) async fn describe_producers(
     DescribeProducersResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// Any replica can serve this. Clients send it to the leader unless the user specifies a broker.
+/// Lists the active producers of a partition. Followers serve this request as well as the leader,
+/// because an admin client may address a specific broker.
 fn producers(
     context: &Context,
     image: &ClusterImage,

@@ -48,8 +48,9 @@ pub(super) async fn describe_quorum(
 fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumResponse {
     let (voters, observers): (Vec<_>, Vec<_>) =
         reply.members.iter().chain(&reply.observers).partition(|it| it.voter);
-    // Voters without a directory id share one metadata store, so report the store's committed
-    // offset as their log end offset. Tools compute every lag from the leader's log end offset.
+    // Voters without a directory id have no log of their own and share one metadata store. Report
+    // the store's committed offset as their log end offset, because Kafka's tools compute lag from
+    // the leader's log end offset.
     let state = |member: &grpc::QuorumMember| match member.voter && member.directory_id.is_empty() {
         true => ReplicaState {
             log_end_offset: offset(reply.committed_offset),
@@ -62,8 +63,8 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
     let problem = reply.store_problem().filter(|_| version >= NODES_FROM);
     let term = reply.epoch.map_or(0, |it| it.term);
     let partition = ResponsePartitionData {
-        // The error code stays 0, because tools need the rest of the response to find the
-        // controllers.
+        // Report a metadata store problem in the message only and leave the error code at 0,
+        // because tools need the rest of the response to find the controllers.
         error_message: Some(Str::from(problem.as_deref().unwrap_or_default())),
         leader_id: reply.active_id,
         leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
@@ -77,8 +78,8 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
         partitions: vec![partition],
     };
     DescribeQuorumResponse {
-        // Report the self-healing status here. Kafka's tools ignore a message without an error
-        // code.
+        // Carry the controller's self-healing status in `error_message`. Kafka's tools ignore the
+        // message when the error code is 0.
         error_message: Some(Str::from(if version >= NODES_FROM { &*reply.healing } else { "" })),
         topics: vec![topic],
         nodes: nodes.filter_map(node).collect(),

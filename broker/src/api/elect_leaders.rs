@@ -42,7 +42,8 @@ pub(super) async fn elect_leaders(
         .collect();
     let deadline = Instant::now() + request_timeout(request.timeout_ms);
     let mut outcomes = Vec::with_capacity(commands.len());
-    // A client cannot split a request for all partitions, so forward the commands in chunks.
+    // Forward the commands in chunks, because a request for all partitions can exceed the
+    // per-request change limit and the client cannot split it.
     for commands in commands.chunks(CHANGES_MAX) {
         let left = deadline.saturating_duration_since(Instant::now());
         let elected = forward(&context, commands, left).await;
@@ -50,7 +51,7 @@ pub(super) async fn elect_leaders(
     }
     let mut replica_election_results = results(wanted, outcomes);
     if all {
-        // For a request for all partitions, Kafka lists only those that needed an election.
+        // As in Kafka, omit ELECTION_NOT_NEEDED results if the request was for all partitions.
         let not_needed = ErrorCode::ElectionNotNeeded.code();
         for topic in &mut replica_election_results {
             topic.partition_result.retain(|it| it.error_code != not_needed);

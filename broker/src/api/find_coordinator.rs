@@ -56,16 +56,17 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
         error_message: Some(Str::from_static(code.message())),
         ..Default::default()
     };
-    // Do not name this broker if it may have been replaced as coordinator without knowing it.
-    // Clients would be directed to it forever.
+    // Do not return this broker as the coordinator if its metadata may be stale and another broker
+    // may have taken over. Otherwise clients would be directed here forever.
     let leader = |partition: &Partition| {
         partition.leader.filter(|_| !context.broker.self_fencing.is_stale_coordinator(partition))
     };
     let coordinator = match key_type {
         GROUP => offsets_partition(image, &key).and_then(leader),
         TRANSACTION if is_enabled(image) => state_partition(image, &key).and_then(leader),
-        // Transactions are disabled. Return this broker, whose InitProducerId error stops every
-        // client. Some clients would retry a FindCoordinator error forever.
+        // Transactions are disabled. Return this broker as the coordinator, so that the client
+        // fails on the following InitProducerId. Some clients would retry a FindCoordinator error
+        // forever.
         TRANSACTION => Some(context.broker.options.id),
         SHARE => {
             let error_message = Some(Str::from_static("Janus does not support share groups."));

@@ -17,7 +17,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// How long to wait for the controller if the request has no timeout field. It is below the default
 /// request timeout of clients.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(25);
-/// The number of commands that are submitted together, and that time out together.
+/// The number of commands per submission to the controller. A timeout fails the whole submission.
 const CHUNK: usize = 64;
 /// How long a request waits before it fails, if this broker has lost contact with the controllers.
 const EXPIRED_LEASE_DELAY: Duration = Duration::from_millis(500);
@@ -30,9 +30,9 @@ pub(super) fn request_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX)
 }
 
-/// Awaits a controller call, and fails once the broker's lease has expired, that is, after a whole
-/// session without contact to a controller. If the lease has already expired, it still waits
-/// briefly, so that clients do not retry in a tight loop.
+/// Awaits a controller call, but fails it once the broker's lease has expired (no contact with a
+/// controller for a whole session timeout). If the lease has already expired, the failure is
+/// delayed briefly, so that clients do not retry in a tight loop.
 pub(super) async fn while_lease_valid<T>(
     context: &Context,
     call: impl Future<Output = Result<T, SubmitError>>,
@@ -113,7 +113,8 @@ pub(super) async fn forward_valid(
     items.into_iter().map(|item| item.and_then(&mut next)).collect()
 }
 
-/// An image with every change that was committed before this call, through any broker.
+/// Returns a metadata image that includes every change committed before this call, even changes
+/// made through other brokers.
 pub(super) async fn current_image(context: &Context) -> Result<Arc<ClusterImage>, ApiError> {
     while_lease_valid(context, context.broker.membership.controller.catch_up(DEFAULT_TIMEOUT))
         .await?;

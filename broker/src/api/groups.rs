@@ -1,5 +1,5 @@
-//! The APIs of the classic group protocol, and those for the offsets and the administration of all
-//! groups.
+//! Handlers for the classic group protocol, and for the offset and group administration APIs of
+//! both group protocols.
 
 use ::metadata::{ClusterImage, Uuid};
 use group_state::reply::FetchedOffset;

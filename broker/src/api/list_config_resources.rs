@@ -32,8 +32,8 @@ pub(super) async fn list_config_resources(
     ListConfigResourcesResponse { config_resources, ..Default::default() }
 }
 
-/// Topics and live brokers are always listed. Groups and client metrics subscriptions are listed
-/// only if they have configs.
+/// Lists the config resources of type `kind`. Topics and live brokers are always listed. Groups and
+/// client metrics subscriptions are listed only if they have configs.
 fn list(image: &ClusterImage, kind: ResourceType) -> Vec<Listed> {
     let configured = |name: fn(&ConfigResource) -> Option<Str>| {
         image.configs.keys().filter_map(name).collect::<Vec<Str>>()

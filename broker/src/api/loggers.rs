@@ -85,7 +85,7 @@ fn lock(context: &Context, broker: &str) -> Result<MutexGuard<'static, LogLevels
     LogLevels::lock().ok_or_else(|| ApiError::invalid_request("This process has no log levels."))
 }
 
-/// The module path of each logger.
+/// Maps each logger name to its Rust module path.
 fn loggers(levels: &LogLevels) -> BTreeMap<String, String> {
     let modules = levels.prefixes().filter(|it| !it.is_empty()).chain(MODULES);
     let named = modules.map(|it| (it.replace("::", "."), it.to_owned()));

@@ -110,9 +110,9 @@ fn brokers(image: &ClusterImage, context: &Context) -> Vec<MetadataResponseBroke
         .collect()
 }
 
-/// The broker that clients send admin requests to. Any broker forwards them, so, as in Kafka, a
-/// live broker is reported as the controller. This broker prefers itself, since it is known to be
-/// reachable, unless its lease has expired.
+/// The broker id that is reported to clients as the controller. As in Kafka, this is a live broker,
+/// because any broker forwards admin requests. This broker reports itself, since the client can
+/// evidently reach it, unless its lease (recent contact with the controller) has expired.
 pub(super) fn controller_for_clients(image: &ClusterImage, context: &Context) -> i32 {
     let has_lease = context.broker.membership.lease.is_valid(monotonic_ms());
     forwarder(image, context.broker.options.id, has_lease).unwrap_or(-1)
@@ -177,8 +177,8 @@ pub(super) fn describe_partition(
         partition.replica_state(*id) == ReplicaState::Offline
             || endpoint_of(image, *id, &context.caller.listener).is_none_or(|it| it.0.fenced)
     };
-    // Do not name this broker if it may have been replaced as leader without knowing it. Clients
-    // would be directed to it forever.
+    // Do not report this broker as the leader if it has lost contact with both the controller and
+    // its followers. It may have been replaced, and clients would be directed here forever.
     let leader = partition
         .leader
         .filter(|_| !lease_expired || !context.broker.has_lost_followers(partition));

@@ -137,8 +137,9 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
         matches!(key, ApiKey::ApiVersions | ApiKey::DescribeCluster | ApiKey::DescribeQuorum);
     if !is_diagnostic && broker.membership.images.is_empty() {
         // This broker has no metadata yet. Close the connection, because clients would trust a
-        // response without brokers and topics. Pipelined requests may still be dispatched before it
-        // closes, so keep later Produce batches from overtaking the ones dropped here.
+        // response without brokers and topics. For Produce, also block later batches on this
+        // connection: they may be dispatched before it closes, and must not overtake the dropped
+        // batches.
         if key == ApiKey::Produce {
             caller.rejected_batches().mark_incomplete();
         }
@@ -270,8 +271,8 @@ impl UndecodedRequest {
         self.accept(deny, verify_and_append)
     }
 
-    /// Decodes the body and passes its authorized part to `run`, or the response to a fully denied
-    /// request to `deny`.
+    /// Decodes and authorizes the request body. Calls `run` with the authorized part of the
+    /// request, or `deny` with the error response if the whole request is denied.
     fn accept<R: Access>(
         self,
         deny: impl FnOnce(&R, Responder<R::Response>, R::Response) -> Reply,
@@ -306,8 +307,9 @@ impl UndecodedRequest {
         if !is_slow {
             return authorize_and_run();
         }
-        // This large request is slow, so move the other connections to another thread. A no-op
-        // waker is enough, because the connection polls the reply again with its own.
+        // Handling a large request is slow, so move this thread's other tasks to another thread
+        // first. A no-op waker is enough, because the connection task polls the reply again with
+        // its own waker.
         crate::blocking::in_place(|| {
             authorize_and_run().start(&mut task::Context::from_waker(Waker::noop()))
         })

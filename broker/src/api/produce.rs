@@ -33,30 +33,32 @@ use crate::replica::{Acknowledge, Completion, ReplicaError, is_internal};
 
 /// The first version whose responses include the current leader (KIP-951).
 const LEADERS_VERSION: i16 = 10;
-/// For this long after a leader change, a gap in producer sequence numbers gets a retriable error,
-/// because the missing batch may still be waiting to time out at the previous leader. A producer
-/// that the log does not know must start at sequence 0 meanwhile. That cannot be required for good,
-/// because an expired producer continues its sequence.
+/// The grace period after a leader change. During it, a gap in a producer's sequence numbers gets a
+/// retriable error, because the missing batch may still be pending at the previous leader. Also, a
+/// producer without state in the log must start at sequence 0. That rule cannot apply permanently,
+/// because a producer whose state has expired continues its sequence.
 const LEADER_CHANGE_GRACE_MS: i64 = 10_000;
 /// Clients with this client id may write to internal topics. Kafka's own tools use it.
 const ADMIN_CLIENT: &str = "__admin_client";
-/// How long a leader whose lease has expired waits for its followers to replicate the records. They
-/// have a fetch pending, so they normally need milliseconds. After that, the client is told to look
-/// for another leader.
+/// How long a leader whose lease with the controller has expired waits for its followers to
+/// replicate a write, which normally takes milliseconds. After this time, the client gets
+/// NOT_LEADER_OR_FOLLOWER.
 const EXPIRED_LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The minimum time that acks=1 waits for an fsync. The request's timeout is meant for replication,
 /// so clients may leave it at 0.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The message for a batch that was sent ahead of a rejected one. Its code is NOT_ENOUGH_REPLICAS,
-/// which the Java client and librdkafka retry without a new producer epoch or a metadata request.
+/// The error message for a batch that arrives before an earlier, rejected batch is resent. The
+/// error code is NOT_ENOUGH_REPLICAS, which the Java client and librdkafka retry without a new
+/// producer epoch or a Metadata request.
 const OVERTAKING: &str = "an earlier batch of this producer was rejected and must be sent first";
 
 /// A response that waits for replication or for an fsync.
 struct Pending {
     response: ProduceResponse,
-    /// The batch of each partition of the response, if its producer is idempotent.
+    /// The identity of each partition's batch, in response order. `None` if the producer is not
+    /// idempotent.
     batches: Vec<Option<BatchId>>,
     completion: Arc<Completion>,
     timeout: Duration,
@@ -76,8 +78,9 @@ pub(super) fn produce(
     }
     let broker = &*context.broker;
     let lease_expired = broker.may_have_been_replaced();
-    // Also doubt the leadership during a controlled shutdown: the controller moves it before this
-    // broker finds out.
+    // Make acks=1 wait for the ISR if this broker may no longer be the leader. That includes a
+    // controlled shutdown, in which the controller moves leadership before this broker sees the
+    // change.
     let leadership_uncertain = acks == 1 && (lease_expired || broker.membership.is_leaving());
     let image = broker.image();
     let now_ms = now_ms();
@@ -89,7 +92,8 @@ pub(super) fn produce(
     let mut batches = Vec::with_capacity(slots);
     for mut topic in request.topic_data {
         if context.request_bytes > SHARED_FRAME_BYTES {
-            // Copy the name: it is a slice of the frame, and would force the log to copy the batch.
+            // Copy the topic name to release its reference to the request buffer. The log can take
+            // the batch without copying only if the buffer is not shared.
             topic.name = Str::from(&*topic.name);
         }
         let found = find_topic(&image, &topic.name, topic.topic_id);
@@ -219,8 +223,9 @@ impl Pending {
                 let Err(error) = outcome else { continue };
                 fill_error(response, &error);
                 count_error(broker, broker.metrics.topics.other(), &error);
-                // Remember the batch as rejected although it was appended, because a truncation can
-                // remove the producer's state from the log again.
+                // The batch was appended but its acknowledgement failed. Track it as rejected, so
+                // that later batches cannot overtake its retry if a truncation removes the
+                // producer's state from the log.
                 if let Some(id) = *batch {
                     let (topic_id, partition) = (*topic_id, response.index);
                     SequencedBatch { context, topic: name, topic_id, partition, id }
@@ -232,8 +237,8 @@ impl Pending {
         self.response
     }
 
-    /// Waits until every partition has completed, the request times out or the lease is lost.
-    /// Returns the error for the partitions that have not completed.
+    /// Waits until every partition has completed, the request times out, or the broker's lease with
+    /// the controller expires. Returns the error for the partitions that have not completed.
     async fn wait(&self) -> ReplicaError {
         // `timeout_at` below registers a timer only if a partition is still pending.
         let broker = &self.context.broker;
@@ -247,8 +252,9 @@ impl Pending {
             if broker.may_have_been_replaced() {
                 return ReplicaError::NotLeader;
             }
-            // Wake up no later than the lease expiry, to fail the request then. The followers have
-            // already had their time to replicate.
+            // Wake up no later than the expiry of the broker's lease, to fail the request at that
+            // time. No further grace period is needed, because the followers have already had
+            // `EXPIRED_LEASE_TIMEOUT` to replicate.
             pause = match broker.membership.lease_left() {
                 Duration::ZERO => EXPIRED_LEASE_TIMEOUT,
                 left => left.min(EXPIRED_LEASE_TIMEOUT),
@@ -257,11 +263,12 @@ impl Pending {
     }
 }
 
-/// Reports a sequence gap shortly after a leader change as NOT_LEADER_OR_FOLLOWER. The missing
-/// batch was either rejected here before this broker knew that it leads, or still waits at the
-/// previous leader. OUT_OF_ORDER_SEQUENCE_NUMBER would tell the client that records were lost:
-/// librdkafka then bumps its epoch and resends batches that other partitions have already stored.
-/// NOT_LEADER_OR_FOLLOWER makes it retry both batches in order.
+/// Maps a sequence gap shortly after a leader change to NOT_LEADER_OR_FOLLOWER, so that the client
+/// retries the missing batch and this one in order. The missing batch was either rejected before
+/// this broker became leader, or is still pending at the previous leader.
+///
+/// OUT_OF_ORDER_SEQUENCE_NUMBER would tell the client that records were lost. librdkafka would then
+/// bump its epoch and resend batches that other partitions have already stored.
 fn retry_gap(error: ReplicaError) -> ReplicaError {
     let skips = matches!(
         &error,

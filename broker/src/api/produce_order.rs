@@ -1,5 +1,6 @@
-//! Keeps a batch of an idempotent producer from being appended ahead of a rejected one. This module
-//! passes the outcome of each batch to the connection's [`RejectedBatches`].
+//! Prevents an idempotent producer's batch from being appended before an earlier batch that was
+//! rejected and will be resent. The outcome of each batch is recorded in the connection's
+//! [`RejectedBatches`].
 
 use std::sync::Arc;
 
@@ -27,8 +28,8 @@ pub(super) struct SequencedBatch<'a> {
     pub(super) id: BatchId,
 }
 
-/// Identifies the batch of an idempotent producer. The checksum is not verified, so that a batch
-/// whose records were corrupted in transit is identified too.
+/// Reads the producer id, epoch and base sequence of an idempotent producer's batch. Skips the
+/// checksum, so that a batch whose records were corrupted in transit can still be identified.
 pub(super) fn identify(records: &[u8]) -> Option<BatchId> {
     let header = BatchHeader::read(records).ok()?;
     (header.has_producer_id() && header.base_sequence >= 0).then_some(BatchId {
@@ -63,8 +64,8 @@ impl SequencedBatch<'_> {
     }
 
     pub(super) fn rejected(self, code: ErrorCode) {
-        // Remember only batches that the client will resend. That includes MESSAGE_TOO_LARGE: the
-        // Java client splits the batch and sends the same sequences again.
+        // Remember only batches that the client will resend. That includes MESSAGE_TOO_LARGE, after
+        // which the Java client splits the batch and resends the same sequence numbers.
         if !code.retriable() && code != ErrorCode::MessageTooLarge {
             self.if_any_rejected(|rejected, target| rejected.failed(target, self.id));
         } else if self.topic.len() <= TOPIC_NAME_BYTES_MAX
@@ -74,8 +75,8 @@ impl SequencedBatch<'_> {
         }
     }
 
-    /// Whether the append failed because an earlier batch was rejected, and the client is expected
-    /// to send that one again.
+    /// Whether `error` is a sequence gap caused by an earlier rejected batch that the client is
+    /// expected to resend.
     pub(super) fn awaits_earlier_batch(self, error: &ReplicaError) -> bool {
         let ReplicaError::Append(error) = error else { return false };
         let AppendError::OutOfOrderSequence(ProducerError::OutOfOrderSequence { expected, .. }) =

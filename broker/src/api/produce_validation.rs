@@ -16,7 +16,8 @@ const ZSTD_VERSION: i16 = 7;
 /// How many bytes one request may decompress on the network thread, where it blocks other
 /// connections.
 const INLINE_BYTES: usize = 4 << 20;
-/// The limit on record errors in one response. Beyond it, each partition lists only its first.
+/// The limit on record errors in one response. Once it is reached, each further partition lists
+/// only its first record error.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
 /// Validates the batches of one request, within per-request budgets.

@@ -1,8 +1,8 @@
-//! Before a Produce request opens a transaction in a partition, the coordinator must confirm that
-//! the partition belongs to the transaction (KIP-890).
+//! Verifies with the transaction coordinator that a partition belongs to a transaction, before the
+//! transaction's first batch is appended to that partition (KIP-890).
 //!
-//! The connection dispatches nothing meanwhile, so that later batches cannot overtake. Batches of a
-//! transaction that is already open need no round trip.
+//! The connection dispatches no other request during verification, so that later batches cannot
+//! overtake. Once the transaction is open in the partition, its batches need no verification.
 
 use kafka::ErrorCode;
 use kafka::messages::produce::ProduceRequest;
@@ -19,8 +19,8 @@ use crate::transactions::Verification;
 
 /// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION: i16 = 11;
-/// From this version on, Produce adds its partitions to the transaction, and each transaction has
-/// its own producer epoch.
+/// From this Produce version on, the broker adds partitions to the transaction implicitly, and each
+/// transaction has its own producer epoch (KIP-890).
 const EPOCH_BUMP_VERSION: i16 = 12;
 
 #[derive(Default)]

@@ -12,9 +12,9 @@ use metadata::Uuid;
 
 /// The limit on remembered batches per connection.
 const BATCHES_MAX: usize = 4_096;
-/// How often a client may retry a later batch without the rejected one. The limit counts retries
-/// instead of time, because a quota can delay pipelined batches for any time, whereas a retry
-/// proves that the client has received the rejection.
+/// How many times a client may retry a later batch without resending the earlier, rejected batch.
+/// The limit counts retries rather than time, because quota throttling can delay pipelined batches
+/// indefinitely, whereas a retry proves that the client has received the rejection.
 const RETRIES_MAX: u32 = 10;
 
 /// The producer and the first sequence number of a batch.
@@ -25,7 +25,8 @@ pub(super) struct BatchId {
     pub(super) sequence: i32,
 }
 
-/// The partition that a batch was sent to, as far as this broker knows it.
+/// The partition that a batch was sent to. Fields that this broker's metadata cannot resolve are
+/// unset.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
     /// The topic name, or `None` if the request has a topic id that this broker does not know.
@@ -65,7 +66,8 @@ enum Topic {
 #[derive(Debug)]
 struct Rejected {
     batch: BatchId,
-    /// The topic id and leader epoch at the rejection, if this broker was the leader.
+    /// The topic id and leader epoch at the time the batch was rejected. `None` if this broker was
+    /// not the leader.
     leadership: Option<(Uuid, i32)>,
     /// The earliest batch that the producer sent after the rejected one, as (base sequence, number
     /// of retries).
@@ -77,8 +79,8 @@ impl RejectedBatches {
         self.batches.is_empty()
     }
 
-    /// Whether a rejected batch could not be remembered. Any further batch of the connection might
-    /// overtake it.
+    /// Whether the connection failed to track a rejected batch. If so, any further batch on the
+    /// connection could be appended out of order.
     pub(super) fn is_incomplete(&self) -> bool {
         self.is_incomplete
     }
@@ -89,14 +91,16 @@ impl RejectedBatches {
         self.is_incomplete = true;
     }
 
-    /// The highest sequence that the log may accept from this producer if it has no state for it.
+    /// The highest base sequence that the log may accept from a producer for which it has no state:
+    /// the sequence of the producer's rejected batch, if there is one.
     pub(super) fn first_sequence(&mut self, target: &Target, batch: BatchId) -> Option<i32> {
         let key = self.key(target, batch);
         let rejected = self.batches.get(&key)?.batch;
         (rejected.producer_epoch == batch.producer_epoch).then_some(rejected.sequence)
     }
 
-    /// Remembers a batch that the client will send again, unless an earlier one is remembered.
+    /// Remembers a rejected batch that the client will resend. Only the earliest such batch is kept
+    /// for each producer and partition.
     pub(super) fn insert(&mut self, target: &Target, batch: BatchId) {
         let key = self.key(target, batch);
         match self.batches.get(&key).map(|it| it.batch) {
@@ -108,7 +112,8 @@ impl RejectedBatches {
         }
     }
 
-    /// Forgets the producer's rejected batch after an append. The log now checks its sequence.
+    /// Forgets the producer's rejected batch after a successful append, because from then on the
+    /// log's producer state enforces the sequence order.
     pub(super) fn appended(&mut self, target: &Target, batch: BatchId) {
         self.remove_if(target, batch, |known| known.producer_epoch <= batch.producer_epoch);
     }
@@ -118,8 +123,9 @@ impl RejectedBatches {
         self.remove_if(target, batch, |known| known == batch);
     }
 
-    /// Decides how to respond to an out-of-sequence `batch`, given the sequence that the log
-    /// `expected`. Returns `None` unless the gap starts at a batch rejected on this connection.
+    /// Decides how to respond to an out-of-sequence `batch`. `expected` is the next sequence number
+    /// that the log accepts. Returns `None` unless the missing batch is one that was rejected on
+    /// this connection.
     pub(super) fn overtaking(
         &mut self,
         target: &Target,
@@ -146,10 +152,10 @@ impl RejectedBatches {
         if rejected.leadership.is_some() && rejected.leadership == target.leadership() {
             return Some(Overtaking::OutOfOrder);
         }
-        // Stop waiting for the rejected batch, and let the producer start at the batch that it
-        // keeps retrying. Another leader may have acknowledged the rejected one before the topic
-        // was recreated or the producer expired, and OUT_OF_ORDER_SEQUENCE_NUMBER would then be
-        // fatal to librdkafka.
+        // Stop waiting for the rejected batch, and accept the batch that the producer keeps
+        // retrying as its first. Another leader may have acknowledged the rejected batch before the
+        // topic was recreated or the producer state expired. OUT_OF_ORDER_SEQUENCE_NUMBER would
+        // then be fatal to librdkafka.
         *rejected = Rejected::new(target, BatchId { sequence, ..batch });
         Some(Overtaking::Retry)
     }
@@ -161,9 +167,9 @@ impl RejectedBatches {
         }
     }
 
-    /// Returns the key of a batch. Topics are identified by name, because a producer continues its
-    /// sequence numbers in a recreated topic. An entry for an unknown topic id moves to the name as
-    /// soon as that is known.
+    /// Returns the map key for a batch. Topics are keyed by name, because a producer continues its
+    /// sequence numbers in a recreated topic. An entry that was stored under a then unknown topic
+    /// id is re-keyed once the topic name is known.
     fn key(&mut self, target: &Target, batch: BatchId) -> Key {
         let key = |topic| (batch.producer_id, target.partition, topic);
         let by_id = key(Topic::Id(target.topic_id));

@@ -55,7 +55,8 @@ impl<M: Throttled> Responder<M> {
     }
 }
 
-/// Charges the time spent polling a reply to the request quota. Time spent waiting is not charged.
+/// Wraps `reply` so that the time spent polling it is charged to the client's request quota. Time
+/// spent waiting is not charged.
 pub(super) fn metered(reply: Reply, meter: Option<Arc<Meter>>) -> Reply {
     match (reply, meter) {
         (Reply::Later(future), Some(meter)) => Reply::Later(Box::pin(timed(future, meter))),

@@ -1,4 +1,5 @@
-//! SASL requests that are not part of a login. `server::session` handles those that are.
+//! Rejects SaslHandshake and SaslAuthenticate requests that arrive outside of SASL authentication.
+//! `server::session` handles the authentication itself.
 
 use kafka::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,

@@ -56,8 +56,8 @@ pub(super) async fn alter(
     context: Context,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    // Check here that a credential to delete exists. If the controller checked, a resent deletion
-    // would fail.
+    // The broker, not the controller, checks that a credential to delete exists. A check on the
+    // controller would fail a deletion that is resent after a lost response.
     let image = current_image(&context).await;
     let deletions = request
         .deletions

@@ -62,8 +62,8 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
             {
                 return Err(ApiError::invalid_request(format!("broker {id} is not registered")));
             }
-            // Start at a high leader epoch: before its metadata was lost, the topic may have used
-            // epochs that appear in none of its logs.
+            // Give the restored topic a high initial leader epoch. Before its metadata was lost,
+            // the topic may have used leader epochs that appear in none of its logs.
             let generation = context.broker.membership.images.published().epoch.generation;
             let epoch =
                 first_epoch(generation, Duration::from_millis(now_ms().max(0).unsigned_abs()));

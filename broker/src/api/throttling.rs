@@ -1,7 +1,8 @@
-//! Enforces the quotas on bytes and request time.
+//! Enforces client byte-rate and request-time quotas.
 //!
-//! A request is served first and charged to its client's token buckets. A client in debt gets its
-//! response at once, with a throttle time, and its connection is muted for that time (KIP-219).
+//! A request is served first and then charged to the client's token buckets. A client that has
+//! exceeded its quota gets its response at once, with a throttle time, and its connection is muted
+//! for that time (KIP-219).
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use security::{Limit, QuotaEntity, QuotaKey, resolve_quota};
 use super::Context;
 use crate::clock::monotonic_ms;
 
-/// One quota of one client.
+/// A quota limit together with the token bucket that tracks one client's usage of it.
 struct Quota {
     bucket: (QuotaKey, QuotaEntity),
     limit: Limit,
@@ -31,8 +32,8 @@ impl Quota {
         let windows = limit.burst * read(setting!("quota.window.num"));
         limit.retention = Some(windows);
         if key == QuotaKey::RequestPercentage {
-            // Cap the client's debt: a stall of the broker itself counts as request time, and must
-            // not throttle the client for long.
+            // Cap the usage that a client can accumulate above its quota. A stall of the broker
+            // counts as request time, and must not throttle the client for long.
             limit.debt_max = limit.debt_max.min(windows);
         }
         Some(Self { bucket: (key, entity), limit })
@@ -43,8 +44,9 @@ impl Quota {
         let now = Duration::from_millis(monotonic_ms().unsigned_abs());
         let debt = context.broker.quotas.charge(&self.bucket, self.limit, amount, now);
         match self.limit.retention.filter(|_| !context.caller.throttle.was_ever_muted()) {
-            // This connection was never throttled. Delay it for the client's earlier usage by at
-            // most the total length of the quota windows, because older usage has expired.
+            // This connection has never been throttled. Cap the delay caused by the client's
+            // earlier usage at the total length of the quota windows, because older usage has
+            // expired.
             Some(windows) => {
                 debt.min(windows + Duration::from_secs_f64(amount / self.limit.per_second))
             }

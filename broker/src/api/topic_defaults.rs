@@ -1,7 +1,8 @@
-//! The partition count and replication factor of a topic that CreateTopics requests without them.
+//! The default partition count and replication factor for CreateTopics requests that omit them.
 //!
-//! Kafka reads them from the controller's file in KRaft mode, and from a broker's file with
-//! ZooKeeper. So the controller's value applies if it sets one, and otherwise this broker's.
+//! Kafka takes these defaults from the controller's configuration in KRaft mode, and from the
+//! broker's in ZooKeeper mode. Janus uses the controller's value if one is set, and otherwise this
+//! broker's.
 
 use std::time::Duration;
 
@@ -33,8 +34,9 @@ pub(super) async fn apply(
     }
     let controller = context.broker.membership.controller.describe_quorum(timeout);
     let controller = while_lease_valid(context, controller).await?;
-    // Use this broker's value only if the controller reports the key as unset. Older controllers
-    // report no settings, so send -1 and let them apply their own default.
+    // Use this broker's default only if the controller reports that it does not set the key.
+    // Otherwise pass -1, so that the controller applies its own default. That includes older
+    // controllers, which report no settings.
     let own = |key: Setting<i32>| {
         let is_unset = controller.settings.iter().any(|it| it.key == key.name() && it.is_default);
         if is_unset { settings.get(key) } else { -1 }

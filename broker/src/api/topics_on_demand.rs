@@ -17,8 +17,8 @@ use crate::transactions::{is_enabled, state_topic};
 
 const INTERNAL_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Creates a coordinator's topic unless it exists. The broker does so on its own behalf, since
-/// clients need no permission for it.
+/// Creates a coordinator's internal topic unless it exists. The broker acts as itself rather than
+/// as the client, because clients need no permission to trigger this.
 pub(super) async fn create_internal_topic(context: &Context, name: &'static str) {
     let broker = &context.broker;
     if broker.image().topics.contains_key(name) {
@@ -56,7 +56,7 @@ pub(super) async fn create_topics_on_demand(
         return names.iter().map(failed).chain(reserved).collect();
     };
     let failures = names.iter().zip(outcomes).filter_map(|(name, outcome)| match outcome {
-        // A concurrent request may have created the topic first.
+        // Treat an existing topic as success, because a concurrent request may have created it.
         Ok(_) | Err(ControlError::TopicAlreadyExists(_)) => None,
         Err(error) => Some((name.clone(), ApiError::from(error).code)),
     });

@@ -14,9 +14,11 @@ use super::Context;
 use super::topics_on_demand::create_internal_topic;
 use crate::transactions::is_enabled;
 
-/// The first version of all three requests that supports PRODUCER_FENCED.
+/// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn that supports
+/// PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 2;
-/// From this version on, AddPartitionsToTxn is a batch from another broker.
+/// From this version on, AddPartitionsToTxn is sent only by brokers and batches several
+/// transactions.
 const BATCH_VERSION: i16 = 4;
 /// From this version on, EndTxn bumps the producer epoch.
 const EPOCH_BUMP_VERSION: i16 = 5;
@@ -65,8 +67,8 @@ async fn add_offsets(
     if !is_enabled(&broker.image()) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    // The offsets topic may not exist yet: a producer looks up the group coordinator only after
-    // this request.
+    // Create `__consumer_offsets` if necessary. FindCoordinator normally creates it, but a producer
+    // looks up the group coordinator only after AddOffsetsToTxn.
     create_internal_topic(context, OFFSETS_TOPIC).await;
     let topic = broker
         .image()

@@ -51,7 +51,8 @@ fn command(request: &UpdateFeaturesRequest) -> Result<Command, ApiError> {
     }))
 }
 
-/// Removes the updates of features whose level cannot change. Fails if one requests another level.
+/// Drops the updates of features whose level is fixed in Janus. Fails if such an update requests a
+/// different level.
 fn without_fixed(mut updates: Vec<FeatureUpdate>) -> Result<Vec<FeatureUpdate>, ApiError> {
     let mut reasons = Vec::new();
     for Fixed { feature, level, reason } in FIXED {

@@ -38,8 +38,8 @@ pub(super) async fn write_txn_markers(
     write_markers(&broker.replicas, &broker.groups, &image, request, requester).await
 }
 
-/// The latest time at which this broker became leader of any partition that gets a marker of the
-/// classic (pre-KIP-890) transaction protocol.
+/// Among the partitions that get a classic-protocol (pre-KIP-890) transaction marker, returns the
+/// most recent time at which this broker became a leader.
 fn newest_leadership_ms(
     replicas: &Replicas,
     image: &ClusterImage,

@@ -1,7 +1,8 @@
-//! `janus-metadata-checkpoint`: the broker's newest metadata image, in every log directory.
+//! The `janus-metadata-checkpoint` file, which stores the broker's newest metadata image in every
+//! log directory.
 //!
-//! The broker never serves from it. It is used to detect a store that lost data, and as a copy to
-//! recover from.
+//! The broker never serves requests from this file. It is used to detect that the controllers'
+//! metadata store has lost data, and as a backup to recover that store from.
 //!
 //! The file is a snapshot followed by deltas, one frame each. Deltas are appended after an update
 //! has been applied and are synced later, so no failover waits for them. The file is rewritten once
@@ -21,20 +22,22 @@ use super::{Images, Published};
 use crate::blocking;
 
 const FILE: &str = "janus-metadata-checkpoint";
-/// Holds the last image from before the latest metadata recovery. It may have topics that the
-/// recovery missed.
+/// The file that keeps the last metadata image from before the most recent recovery of a lost
+/// metadata store. It may contain topics that the recovery missed.
 const PREVIOUS_FILE: &str = "janus-metadata-checkpoint.previous";
-/// The delay before a write. It lets a failover finish first, and merges bursts of updates.
+/// The delay before writing the metadata checkpoint. It lets a failover finish first, and merges
+/// bursts of updates.
 const WRITE_DELAY: Duration = Duration::from_millis(20);
 const SYNC_DELAY: Duration = Duration::from_secs(1);
-/// The file is not rewritten before the deltas reach this size, however small the snapshot is.
+/// The minimum size of the appended deltas at which the checkpoint file is rewritten as a single
+/// snapshot.
 const DELTA_BYTES_MIN: usize = 64 << 10;
 
-/// The position and fingerprint of an image, and the records that produce it from the previous
-/// entry.
+/// One entry of the checkpoint file: the controller epoch, offset and fingerprint (hash) of a
+/// metadata image, and the records changed since the previous entry.
 type Entry = (ControllerEpoch, Offset, u64, Vec<Record>);
 
-/// The checkpoint files of a broker. Clones share them.
+/// A shared handle to the broker's metadata checkpoint files, one per log directory.
 #[derive(Clone)]
 pub struct MetadataCheckpoint(Arc<Mutex<Vec<Journal>>>);
 
@@ -55,7 +58,8 @@ impl MetadataCheckpoint {
         (Self(Arc::new(Mutex::new(journals))), found.into_iter().max_by_key(Published::position))
     }
 
-    /// Reads from disk the last image from before the latest metadata recovery.
+    /// Reads the metadata image that was saved before the most recent recovery of a lost metadata
+    /// store.
     pub fn superseded<'a>(directories: impl Iterator<Item = &'a Path>) -> Option<Published> {
         directories.filter_map(|it| read(&it.join(PREVIOUS_FILE))).max_by_key(Published::position)
     }
@@ -117,8 +121,8 @@ struct Journal {
     /// The generation of the metadata in the file: a counter that rises with each metadata recovery
     /// and each switch between ZooKeeper and Raft.
     generation: Option<u32>,
-    /// The last image written. `None` if the file's tail may be torn, so the next write replaces
-    /// the file.
+    /// The last metadata image written. `None` if the file may end in a partial write, in which
+    /// case the next write replaces the whole file.
     written: Option<Published>,
     delta_bytes_left: usize,
     failing: bool,
@@ -130,9 +134,10 @@ impl Journal {
             return Ok(());
         }
         let generation = newest.epoch.generation;
-        // Keep the old checkpoint file if the metadata was recovered since it was written. A
-        // recovery shows in `lineage` (the image's record of recoveries) or, since feature level 1
-        // lacks that, as a generation jump above one. A jump of one may also be a mode switch.
+        // Preserve the old checkpoint file if the cluster metadata has gone through a disaster
+        // recovery since it was written. The image lists recoveries in `lineage`. Feature level 1
+        // has no such list, so also treat a jump of the generation counter by more than one as a
+        // recovery. A jump by one may be just a switch between ZooKeeper and Raft.
         let recovered =
             newest.image.lineage.as_ref().map_or(0, |it| it.latest_recovery(generation));
         if self.generation.is_some_and(|it| it < recovered || generation.saturating_sub(it) > 1) {

@@ -34,8 +34,8 @@ pub(super) struct Deaths {
 }
 
 impl Deaths {
-    /// Records that a connection to or from the broker broke. Responses wait for it to be fenced,
-    /// once per broker epoch.
+    /// Marks broker `id` as possibly dead, because a connection to or from it broke. Metadata
+    /// responses then wait briefly for it to be fenced, at most once per broker epoch.
     pub(super) fn suspect(&mut self, id: BrokerId, image: &ClusterImage, now: Instant) {
         let Some(broker) = image.brokers.get(&id).filter(|broker| !broker.fenced) else { return };
         let suspected = self.suspected.get(&id).map(|(epoch, _)| *epoch);
@@ -44,14 +44,14 @@ impl Deaths {
         }
     }
 
-    /// Clears the suspicion of a broker that has connected or reconnected.
+    /// Stops treating broker `id` as possibly dead, because it has connected or reconnected.
     pub(super) fn connected(&mut self, id: BrokerId) {
         self.suspected.remove(&id);
     }
 
-    /// Compares two consecutive images. A broker that is fenced in `after` stays listed for a while
-    /// if clients may know it: it was unfenced in `before`, or it has restarted and hosts
-    /// partitions.
+    /// Records the brokers that were newly fenced between two metadata images. Metadata responses
+    /// keep listing such a broker briefly if it was unfenced in `before`, or if it has restarted
+    /// and hosts partitions.
     pub(super) fn on_image_change(
         &mut self,
         before: &ClusterImage,

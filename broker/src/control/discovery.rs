@@ -57,9 +57,10 @@ impl Controllers {
         }
     }
 
-    /// Detects an endpoint that led to the wrong controller. Returns the id of the controller that
-    /// advertises `endpoint`, if the one that responded (`found`) advertises a different address. A
-    /// bootstrap address that no controller advertises may lead to any controller.
+    /// Detects that `endpoint` reached the wrong controller, namely a controller `found` that
+    /// advertises a different address. Returns the id of the controller that does advertise
+    /// `endpoint`. Returns `None` for a bootstrap address that no controller advertises, because it
+    /// may lead to any controller.
     fn expected_instead(
         &self,
         image: &ClusterImage,
@@ -73,7 +74,8 @@ impl Controllers {
         self.known(image).find(|(_, it)| *it == endpoint).map(|(id, _)| id)
     }
 
-    /// Closes the connection if it reached the wrong controller.
+    /// Turns a DescribeQuorum response into an error, dropping its connection, if it came from a
+    /// different controller than the one expected at that address.
     fn verify(&mut self, image: &ClusterImage, mut response: QueryResponse) -> QueryResponse {
         let Ok((_, reply)) = &response.result else { return response };
         self.discover(&reply.members);
@@ -85,7 +87,7 @@ impl Controllers {
         response
     }
 
-    /// host:port of every controller.
+    /// The addresses (host:port) of all configured and discovered controllers.
     pub(super) fn endpoints(&self, image: &ClusterImage) -> BTreeSet<String> {
         self.configured.iter().chain(self.known(image).map(|(_, it)| it)).cloned().collect()
     }
@@ -167,12 +169,12 @@ async fn query(
     QueryResponse { endpoint, result }
 }
 
-/// Queries all controllers until one reports that it is active, in an epoch no older than the
-/// newest that this broker has seen. An unresponsive controller does not delay the others. A
-/// controller that is collecting copies to recover a lost store is offered this broker's metadata.
+/// Queries all controllers concurrently until one reports that it is active, in an epoch no older
+/// than the newest that this broker has seen. If a controller is recovering a lost metadata store,
+/// this broker offers its own copy of the metadata.
 ///
-/// Fails if all controllers reject this broker, but only if it `is_new`. A broker that has
-/// registered before keeps retrying, because the rejection may be temporary.
+/// Fails if all controllers reject this broker and it has never registered (`is_new`). A broker
+/// that has registered before keeps retrying, because the rejection may be temporary.
 pub(super) async fn find_active(
     options: &SessionOptions,
     controllers: &mut Controllers,
@@ -204,7 +206,8 @@ pub(super) async fn find_active(
         let Some(response) = pending.join_next().await else {
             return Err("no controller address is configured".into());
         };
-        // A task's panic has already been reported. Continue with the other controllers.
+        // Skip a query task that panicked. The panic has already been reported, and other
+        // controllers may still respond.
         let Ok(response) = response else { continue };
         let response = controllers.verify(received.image(), response);
         if let Err(QueryError::WrongNode(problem) | QueryError::Rejected(problem)) =

@@ -2,7 +2,8 @@
 
 use metadata::ControllerEpoch;
 
-/// Converts a controller epoch from gRPC. A missing one counts as older than every epoch.
+/// Converts a controller epoch from its gRPC form. `None` becomes an epoch that is older than all
+/// others.
 pub fn from_wire(epoch: Option<grpc::Epoch>) -> ControllerEpoch {
     let epoch = epoch.unwrap_or_default();
     ControllerEpoch { generation: epoch.generation, term: epoch.term }

@@ -9,8 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::deaths::Deaths;
 
-/// An image and its position in the metadata history. Positions are ordered by controller epoch,
-/// then offset.
+/// A metadata image with its position: the controller epoch and offset, compared in that order.
 #[derive(Clone, Debug, Default)]
 pub struct Published {
     pub image: Arc<ClusterImage>,
@@ -68,7 +67,7 @@ impl Images {
     /// Waits until the first image has been published.
     pub async fn first(&self) {
         let none = Published::default().position();
-        // `self` holds the sender, so the wait cannot fail.
+        // Ignore the result: `self` owns the watch sender, so the channel cannot close.
         self.changed.subscribe().wait_for(|position| *position != none).await.ok();
     }
 
@@ -77,8 +76,8 @@ impl Images {
         self.changed.subscribe()
     }
 
-    /// Records that a connection to the broker broke. It may be dead, and about to be fenced by the
-    /// controller.
+    /// Marks broker `id` as possibly dead, because a connection to it broke. The controller may be
+    /// about to fence it.
     pub fn suspect(&self, id: BrokerId) {
         self.deaths().suspect(id, &self.load(), Instant::now());
     }
@@ -98,7 +97,8 @@ impl Images {
             let image = self.load();
             let until = self.deaths().wait_until(&image, Instant::now());
             let Some(until) = until else { return image };
-            // `self` holds the sender, so this returns only on a newer image or at the deadline.
+            // Wait for a newer metadata image or the deadline. The watch channel cannot close,
+            // because `self` owns its sender.
             timeout_at(until, changed.changed()).await.ok();
         }
     }
@@ -115,7 +115,7 @@ impl Images {
     /// Waits until the published image includes the commit at this epoch and offset.
     pub async fn wait_for(&self, epoch: ControllerEpoch, offset: Offset) {
         let mut changed = self.changed.subscribe();
-        // `self` holds the sender, so the wait cannot fail.
+        // Ignore the result: `self` owns the watch sender, so the channel cannot close.
         changed.wait_for(|position| *position >= (epoch, offset)).await.ok();
     }
 }

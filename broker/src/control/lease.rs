@@ -1,13 +1,13 @@
-//! The broker's lease: how long the controllers still consider it alive, by the broker's own
-//! monotonic clock.
+//! The broker's lease: the period during which the controllers are sure to consider the broker
+//! alive, measured on the broker's monotonic clock.
 //!
 //! A renewal counts from the time its request was *sent*, because the responder cannot have started
 //! its timer earlier. A broker that cannot renew its lease fences itself without waiting for the
 //! controller.
 //!
-//! A response alone does not restore an expired lease: the broker may have lost its leaderships
-//! meanwhile, and would act on stale metadata. It must first apply the changes that the controller
-//! has made since.
+//! A response alone does not restore an expired lease, because the broker may have lost its
+//! leaderships meanwhile and would act on stale metadata. The broker must first catch up with the
+//! controller's metadata.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -32,18 +32,19 @@ struct Grant {
     counts: bool,
 }
 
-/// The broker's lease, shared between the tasks that renew it and the request handlers that check
-/// it.
+/// The broker's lease (the period during which the controller considers it alive), shared between
+/// the tasks that renew it and the request handlers that check it.
 ///
-/// With several sources, all of them must have responded, because the controller may rely on any
-/// one of them.
+/// If the lease has several sources (heartbeats and ZooKeeper), each must be renewed, because the
+/// controller may use any of them to fence the broker.
 #[derive(Debug, Default)]
 pub struct Lease {
     /// Until when each required lease source (the controller or ZooKeeper) considers this broker
     /// alive. Renewals from other sources are ignored.
     grants: Mutex<BTreeMap<LeaseSource, Grant>>,
     valid_until_ms: AtomicI64,
-    /// When the lease expired, or 0 if the broker has caught up with the metadata since.
+    /// The time at which the lease expired. 0 if it has not expired, or if the broker has caught up
+    /// with the metadata since.
     lapsed_at_ms: AtomicI64,
     /// The controllers' broker session timeout, or 0 if it is not known yet.
     session_ms: AtomicI64,
@@ -51,9 +52,10 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Sets the services that renew the lease, each with whether the lease depends on it. A new
-    /// source starts out expired. Depending on an expired source expires the whole lease, because
-    /// the controllers may already have fenced this broker.
+    /// Sets the sources (controller or ZooKeeper) that renew the lease. Each `bool` says whether
+    /// the lease's validity depends on that source. A new source starts out expired. Depending on
+    /// an expired source expires the whole lease, because the controllers may already have fenced
+    /// this broker.
     pub fn require(&self, sources: impl IntoIterator<Item = (LeaseSource, bool)>, now_ms: i64) {
         let mut grants = self.grants();
         let before = std::mem::take(&mut *grants);
@@ -95,7 +97,8 @@ impl Lease {
         }
     }
 
-    /// Expires the lease from `source` now, because it no longer confirms this broker's session.
+    /// Expires the lease from `source` immediately, because that source has stopped confirming this
+    /// broker's session.
     pub fn lapse(&self, source: &LeaseSource, now_ms: i64) {
         let mut grants = self.grants();
         if let Some(it) = grants.get_mut(source) {
@@ -104,21 +107,23 @@ impl Lease {
         }
     }
 
-    /// Records that the broker has applied all metadata up to the position in a heartbeat response.
+    /// Lets an expired or suspended lease become valid again. Call it once the broker has applied
+    /// all metadata up to the position in a heartbeat response.
     pub fn caught_up(&self) {
         let _grants = self.grants();
         self.lapsed_at_ms.store(0, Ordering::Relaxed);
         self.suspended.store(false, Ordering::Relaxed);
     }
 
-    /// Suspends the lease until [`Lease::caught_up`], because the metadata stream has ended. If the
-    /// broker's port also refuses the controller's connections, as behind a failed proxy, the
-    /// controller fences the broker before the lease expires.
+    /// Suspends the lease until [`Lease::caught_up`]. Call it when the metadata stream ends: if the
+    /// controller also cannot connect to the broker's port, for example behind a failed proxy, it
+    /// fences the broker before the lease expires.
     pub fn suspend(&self) {
         self.suspended.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the broker may have been fenced although its lease is valid.
+    /// Whether the lease is suspended because the metadata stream has ended. The broker may then
+    /// have been fenced although the lease has not expired.
     pub fn is_suspended(&self) -> bool {
         self.suspended.load(Ordering::Relaxed)
     }

@@ -37,9 +37,9 @@ impl Membership {
         *self.intent.borrow() == Intent::ShutDown
     }
 
-    /// Returns the membership, the session that the caller must run, and a receiver of all metadata
-    /// updates in order. `lease_addresses` overrides the addresses of the ZooKeeper servers on
-    /// which the broker holds its ephemeral znode.
+    /// Creates the membership handles. Also returns the controller session, which the caller must
+    /// run, and a receiver of all metadata updates in order. `lease_addresses` overrides the
+    /// addresses of the ZooKeeper servers on which the broker holds its ephemeral znode.
     pub fn new(
         options: SessionOptions,
         controllers: Controllers,

@@ -1,5 +1,6 @@
-//! Passes a controller's request for this broker's metadata to the task that responds to it
-//! (`run::reporter`).
+//! Hands over a controller's request for this broker's copy of the cluster metadata to the task
+//! that sends the copy (`run::reporter`). Controllers collect such copies to recover a lost
+//! metadata store.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use tokio::sync::watch;
 
 use super::{Published, epoch};
 
-/// A controller's request for this broker's copy of the metadata, to recover a lost store.
+/// A controller's request for this broker's copy of the cluster metadata, used to recover a lost
+/// metadata store.
 #[derive(Clone)]
 pub struct OfferRequest {
     /// The id of the controller's attempt to collect the brokers' copies of the cluster metadata
@@ -19,8 +21,8 @@ pub struct OfferRequest {
     pub known: Arc<Published>,
 }
 
-/// The latest request for this broker's metadata. Older ones are dropped, because controllers
-/// repeat theirs in every response.
+/// The latest controller request for this broker's copy of the cluster metadata. Older requests are
+/// dropped, because a controller repeats its request in every DescribeQuorum response.
 #[derive(Clone, Default)]
 pub struct Offers(watch::Sender<Option<OfferRequest>>);
 

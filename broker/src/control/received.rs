@@ -13,15 +13,14 @@ use metadata::{ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, R
 
 use super::{Published, epoch};
 
-/// One metadata update: the new image and the records that produce it. The applier publishes the
-/// image only after it has updated the replicas, so that a published image is in effect on this
-/// broker.
+/// One metadata update: the new image and the records that produce it. The image is published to
+/// request handlers only after the broker has applied it to its replicas.
 #[derive(Debug)]
 pub struct Update {
     pub published: Published,
     pub records: Vec<Record>,
-    /// Whether this update is a delta from the previous one on the same stream. If so, `records`
-    /// are the changes that one controller made between the two.
+    /// Whether this update is a delta from the previous update on the same metadata stream. If so,
+    /// `records` are exactly the changes that the controller made in between.
     pub incremental: bool,
     /// The controller's records of topic deletions, reassignments and unclean elections that are
     /// not stored in the image. The broker uses them, in addition to the stored ones, to decide
@@ -43,7 +42,7 @@ pub enum StreamError {
     Rejected(#[from] Conflict),
 }
 
-/// The metadata received from the current controller and its predecessors.
+/// Tracks the metadata that this broker has received from the controllers, across failovers.
 #[derive(Debug, Default)]
 pub struct Received {
     newest: Published,
@@ -73,7 +72,7 @@ enum FingerprintCheck {
     Incomparable(ControllerEpoch),
 }
 
-/// The chunks of one update that have arrived.
+/// The chunks received so far of a metadata update that is split across several messages.
 #[derive(Debug, Default)]
 struct Chunks {
     full: bool,
@@ -81,8 +80,9 @@ struct Chunks {
 }
 
 impl Received {
-    /// Starts from the broker's metadata checkpoint, or else from `logs`: a summary of the
-    /// directory ids and topic ids on its disks.
+    /// Creates the initial state from the broker's metadata checkpoint `stored`. Without a
+    /// checkpoint it uses `logs`, a summary of the directory ids and topic ids on the broker's
+    /// disks.
     pub fn resume(stored: Option<Published>, logs: Option<Mark>) -> Self {
         Self { unchecked: stored.as_ref().map(Published::mark).or(logs), stored, ..Self::default() }
     }
@@ -152,12 +152,13 @@ impl Received {
                     StreamError::Diverged { offset, found, expected },
                 )?;
             }
-            // Controllers of older releases send no fingerprint.
+            // Skip verification of a delta without a fingerprint (image hash), because controllers
+            // of older releases send none.
             None if !full => {}
             Some(_) | None => self.fingerprint_check = FingerprintCheck::Same,
         }
-        // Verify that the store has not lost metadata that this broker has seen. Controllers check
-        // this before a broker registers, unless they run an older release.
+        // Verify that the metadata store has not lost anything that this broker has already seen.
+        // Current controllers check this at registration, but older releases do not.
         if let Some(mark) = &self.unchecked {
             identity::check(mark, StoreState::new(Position { epoch, offset }, &image))?;
         }
@@ -168,7 +169,8 @@ impl Received {
         Ok(Some(Update { published: self.newest.clone(), records, incremental, deletion_proofs }))
     }
 
-    /// Handles an image whose fingerprint differs from the controller's.
+    /// Handles a metadata image whose fingerprint (hash) differs from the one that the controller
+    /// sent.
     fn handle_mismatch(
         &mut self,
         full: bool,

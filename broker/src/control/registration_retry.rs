@@ -3,8 +3,9 @@
 use metadata::ControlError;
 
 const LOG_INTERVAL_MS: i64 = 10_000;
-/// If two rejected registrations are further apart than this, the registration timeout restarts.
-/// Such a gap means that no controller was active, and a new one restarts all broker sessions.
+/// The registration timeout restarts if two rejected registrations are further apart than this.
+/// Such a gap means that no controller was active, and a newly active controller restarts all
+/// broker session timers.
 const PAUSE_MS_MAX: i64 = 5_000;
 
 /// Tracks one uninterrupted series of rejected broker registrations.

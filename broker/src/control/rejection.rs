@@ -1,5 +1,5 @@
-//! Whether this broker rejects the metadata store because it conflicts with metadata seen earlier.
-//! Used by health checks and `janus status`.
+//! Tracks whether the controllers' metadata store conflicts with metadata that was seen earlier,
+//! for example after data loss. Health checks and `janus status` report the conflict.
 
 use grpc::{DescribeQuorumReply, StoreConflict};
 use metadata::identity::Conflict;
@@ -48,19 +48,19 @@ impl StoreRejection {
         Some(self.reply()?.store_conflict?.message)
     }
 
-    /// Waits until a controller reports that it serves no broker because of a metadata store
-    /// conflict.
+    /// Waits until a controller reports that it has stopped serving brokers, because its metadata
+    /// store conflicts with metadata seen earlier.
     pub async fn halted(&self) {
         let is_halted = |reply: &Option<DescribeQuorumReply>| {
             reply.iter().flat_map(|it| &it.store_conflict).any(|it| it.halted)
         };
-        // `self` holds the sender, so the channel stays open.
+        // Ignore the result: `self` owns the watch sender, so the channel cannot close.
         self.0.subscribe().wait_for(is_halted).await.ok();
     }
 }
 
-/// Clears the fetch times in a standby controller's response. A standby knows only its own fetch
-/// time, so all other voters would look unreachable.
+/// Clears the last-fetch timestamps in a standby controller's DescribeQuorum response. A standby
+/// reports only its own timestamp, which would make all other voters look unreachable.
 fn without_standby_contacts(mut reply: DescribeQuorumReply) -> DescribeQuorumReply {
     if reply.members.iter().filter(|it| it.last_fetch_timestamp_ms >= 0).count() == 1 {
         reply.members.iter_mut().for_each(|it| it.last_fetch_timestamp_ms = -1);

@@ -88,7 +88,8 @@ pub enum Intent {
 pub struct Session {
     pub options: SessionOptions,
     pub controllers: Controllers,
-    /// The applied images. Heartbeats report the position of the latest.
+    /// The metadata images that this broker has applied. Heartbeats report the position of the
+    /// latest one.
     pub images: Images,
     pub received: Received,
     pub rejection: StoreRejection,
@@ -100,7 +101,7 @@ pub struct Session {
     pub active: watch::Sender<Option<ControllerClient>>,
     /// The epoch of this registration; -1 before the first.
     pub broker_epoch: watch::Sender<i64>,
-    /// Delivers every update, in order, to the applier that updates the replicas.
+    /// Delivers every metadata update, in order, to the task that applies it to the replicas.
     pub updates: mpsc::Sender<Update>,
     /// Set once the controller approves the controlled shutdown.
     pub may_shutdown: watch::Sender<bool>,
@@ -111,7 +112,7 @@ enum Event {
     Batch(Option<Result<grpc::MetadataBatch, tonic::Status>>),
     /// The queue of metadata updates to apply has capacity again.
     QueueReady,
-    /// A newer image has been applied.
+    /// The broker has applied a newer metadata image.
     Applied,
     HeartbeatDue,
     IntentChanged,
@@ -159,7 +160,8 @@ impl Session {
     pub async fn run(mut self) -> Result<(), SessionError> {
         let mut retry = RegistrationRetry::default();
         let mut failures = 0;
-        // An update that has been received but not queued yet. It outlives the connection.
+        // A metadata update that was received but did not fit into the update queue yet. It is kept
+        // across reconnects.
         let mut waiting = None;
         loop {
             let is_new = *self.broker_epoch.borrow() < 0;
@@ -300,9 +302,10 @@ impl Session {
                 Event::FailoverChecked { replaced: true } => return Err(Disconnect::NotActive),
                 Event::FailoverChecked { replaced: false } => {}
                 Event::HeartbeatDue | Event::IntentChanged => {
-                    // A hung controller keeps its connections open for a long time, and its
-                    // successor waits only one session timeout for this broker. If a heartbeat is
-                    // still in flight, ask the other controllers whether one of them is active.
+                    // If the previous heartbeat is still unanswered, ask the other controllers
+                    // whether one of them has become active. A hung controller keeps its
+                    // connections open for a long time, and its successor waits only one session
+                    // timeout before it fences this broker.
                     if !in_flight.is_empty() && failover_checks.is_empty() {
                         let mut others = self.controllers.endpoints(&self.images.load());
                         others.remove(endpoint);
@@ -318,8 +321,9 @@ impl Session {
                     self.send_heartbeat(client.clone(), broker_epoch, &leases, &mut in_flight);
                 }
                 Event::HeartbeatDone { reply: Err(status), .. } => {
-                    // One failed heartbeat does not end the connection. The stream detects a dead
-                    // controller, and the other controllers report a failover.
+                    // Keep the connection after a failed heartbeat. A dead controller is detected
+                    // through the metadata stream, and a failover by querying the other
+                    // controllers.
                     tracing::debug!("heartbeat: {}", status.message());
                     let elapsed_ms = monotonic_ms() - last_response_ms;
                     if elapsed_ms >= i64::from(leases.session_timeout_ms)
@@ -336,7 +340,8 @@ impl Session {
                     if reply.stale_broker_epoch {
                         return Err(Disconnect::StaleBrokerEpoch);
                     }
-                    // A deposed controller that does not know it yet must not renew the lease.
+                    // Reject a response from an older controller epoch, so that a replaced
+                    // controller cannot renew this broker's lease.
                     if epoch::from_wire(reply.epoch) < self.received.epoch() {
                         return Err(Disconnect::NotActive);
                     }
@@ -370,8 +375,9 @@ impl Session {
                         Intent::ShutDown => !reply.may_shutdown,
                         Intent::StayFenced | Intent::ReadOnly => false,
                     };
-                    // A state change is pending, so send the next heartbeat early. If metadata must
-                    // be applied first, applying it triggers the heartbeat.
+                    // The broker is waiting to be unfenced or allowed to shut down, so send the
+                    // next heartbeat early. If it is still behind on metadata, applying that
+                    // metadata triggers the heartbeat instead.
                     if change_pending && caught_up {
                         next_heartbeat = next_heartbeat
                             .min(tokio::time::Instant::now() + FAST_HEARTBEAT_INTERVAL);
@@ -381,7 +387,8 @@ impl Session {
         }
     }
 
-    /// Makes the broker hold exactly these leases (heartbeats or znodes), releasing all others.
+    /// Switches the broker to the liveness mechanisms in `leases` (controller heartbeats, ZooKeeper
+    /// znodes, or both), and releases any others.
     fn hold(&self, leases: &grpc::Leases) {
         let heartbeats = leases.heartbeats_count.then_some((LeaseSource::Controller, true));
         let znodes = leases
@@ -456,7 +463,8 @@ impl Session {
             Record::Broker(broker) if broker.id == registration.id => Some(broker.epoch),
             _ => None,
         });
-        // Without a new broker record, the epoch of the earlier registration is still valid.
+        // Keep the previous broker epoch if the response has no new broker record, because the
+        // earlier registration is then still valid.
         let epoch = registered.unwrap_or(*self.broker_epoch.borrow());
         if epoch < 0 {
             return Err(Disconnect::InvalidResponse("no broker record".into()));

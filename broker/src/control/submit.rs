@@ -64,7 +64,8 @@ pub(super) fn to_wire(build: &Build) -> grpc::Build {
     grpc::Build { id: build.id.clone(), max_level: build.max_level.into() }
 }
 
-/// Splits commands into calls that respect the count and size limits.
+/// Splits encoded commands into gRPC calls of at most [`COMMANDS_PER_CALL`] commands and
+/// [`BYTES_PER_CALL`] bytes.
 fn calls(commands: impl Iterator<Item = Bytes>) -> Vec<Vec<Bytes>> {
     let mut calls: Vec<Vec<Bytes>> = Vec::new();
     let mut bytes = 0;

@@ -133,7 +133,8 @@ async fn metadata_that_waits_to_be_applied_does_not_hold_up_heartbeats() {
     assert!(left.is_ok(), "no heartbeat says that the broker wants to stop");
 }
 
-/// The controller may fence a broker whose stream has ended long before its lease expires.
+/// A broker whose metadata stream has ended must not trust its lease, because the controller may
+/// fence it long before the lease expires.
 #[tokio::test]
 async fn a_broker_without_a_metadata_stream_does_not_rely_on_its_lease() {
     let ensemble = ensemble();

@@ -31,7 +31,7 @@ pub struct Znodes {
 /// An ephemeral znode that shows that this broker is alive, and the task that tracks its renewals.
 struct Held {
     lease: BrokerLease,
-    /// The task that passes every renewal on to the broker's [`Lease`].
+    /// The task that forwards each ZooKeeper session renewal to the broker's [`Lease`].
     _renewing: JoinSet<()>,
 }
 
@@ -41,8 +41,8 @@ impl Znodes {
         Self { addresses, security, held: Mutex::default() }
     }
 
-    /// Creates this broker's ephemeral znodes in `wanted`, and deletes its others. Call it only
-    /// after the controller has accepted the registration.
+    /// Creates the ephemeral znodes in `wanted`, and deletes any other znodes that this broker
+    /// holds. Call it only after the controller has accepted the broker's registration.
     pub fn hold(
         &self,
         wanted: &[grpc::ZnodeLease],
@@ -72,9 +72,10 @@ impl Znodes {
             return;
         }
         tokio::spawn(async move {
-            // Wait for the new leases before releasing the old ones. A new connect string may refer
-            // to the same ensemble, and so the same znode. Deleting it before the new lease takes
-            // it over would make the controller consider this broker dead.
+            // Wait for the new ephemeral znodes before deleting the old ones. A new connect string
+            // may refer to the same ZooKeeper ensemble, and so to the same znode. Deleting that
+            // znode before the new session owns it would make the controller consider this broker
+            // dead.
             let taken_over = new_renewals
                 .iter_mut()
                 .map(async |renewals| drop(renewals.wait_for(Option::is_some).await));

@@ -1,7 +1,8 @@
-//! Appends the writes of a shard to its partition, each as one batch.
+//! Appends the writes of a coordinator shard (the state of one internal topic partition) to that
+//! partition, each as one batch.
 //!
 //! A batch that exceeds the topic's size limit is compressed. The members of a large group repeat
-//! the same subscription, so it usually shrinks to a small fraction.
+//! the same subscription, so such a batch usually shrinks to a small fraction of its size.
 
 use std::sync::Arc;
 
@@ -16,13 +17,15 @@ use crate::clock::{monotonic_ms, now_ms};
 use crate::limits::DECOMPRESSED_BYTES;
 use crate::replica::{Completion, Partition, ReplicaError};
 
-/// The minimum time between two warnings of one shard, because clients retry a failed write.
+/// The minimum time between two warnings about failed writes to one partition. Clients retry such
+/// writes and would flood the log.
 const WARNING_INTERVAL_MS: i64 = 10_000;
 
 pub(super) struct Appender {
     partition: Arc<Partition>,
     leader_epoch: i32,
-    /// Names what a record key belongs to, for log messages ([`coordinator_state::Shard::owner`]).
+    /// Maps a record key to a description of its group or transaction, for log messages
+    /// ([`coordinator_state::Shard::owner`]).
     owner: fn(&Bytes) -> Option<String>,
     warned_ms: Option<i64>,
 }
@@ -36,8 +39,8 @@ impl Appender {
         Self { partition, leader_epoch, owner, warned_ms: None }
     }
 
-    /// Appends a coordinator's records as one batch. `completion` gets the result in its first slot
-    /// once they are replicated.
+    /// Appends a coordinator's records as one batch. The result is stored in slot 0 of `completion`
+    /// once the batch is replicated.
     pub(super) fn append(
         &mut self,
         write: &Write,
@@ -126,11 +129,12 @@ fn build(builder: &BatchBuilder) -> Result<Bytes, WriteError> {
     builder.build().map_err(|_| WriteError::TooLarge)
 }
 
-/// Chooses the codec for an oversized batch. Prefers zstd, whose window spans many members'
-/// subscriptions, unless the topic has its own codec, to which the log would convert the batch.
+/// Chooses the compression codec for an oversized batch. If the topic has its own codec, uses that,
+/// because the log would convert the batch to it anyway. Otherwise uses zstd, whose large window
+/// finds the repetition among group members' subscriptions.
 fn codec(config: &LogConfig, bytes: usize) -> Codec {
-    // Do not compress above this size: release 0.2.0 would skip the batch when it loads the
-    // partition.
+    // Do not compress a batch larger than `DECOMPRESSED_BYTES`, because a broker on Janus 0.2.0
+    // would skip it when loading the partition.
     if bytes > DECOMPRESSED_BYTES { Codec::None } else { config.compression.unwrap_or(Codec::Zstd) }
 }
 

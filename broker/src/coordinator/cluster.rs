@@ -3,7 +3,8 @@
 use coordinator_state::{Cluster, Topic};
 use metadata::{ClusterImage, ConfigResource, DeletionCause, TopicPartition, Uuid};
 
-/// The cluster metadata image, and the internal topic partition of the shard that reads it.
+/// A coordinator's view of the cluster: the metadata image, and the internal topic partition that
+/// the coordinator serves.
 pub(super) struct ImageView<'a>(pub(super) &'a ClusterImage, pub(super) &'a TopicPartition);
 
 impl Cluster for ImageView<'_> {

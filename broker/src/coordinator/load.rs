@@ -1,9 +1,10 @@
-//! Replays a partition's log into a new shard.
+//! Loads a coordinator shard (the state of one internal topic partition) by replaying the
+//! partition's log.
 //!
 //! A failed replay is retried with backoff for as long as this broker is the leader. Meanwhile,
 //! clients are told that the coordinator is loading. A corrupt log is reported, so that another
-//! replica takes over. If there is none, unreadable records are skipped, unless the shard requires
-//! a [strict load](Shard::STRICT_LOAD).
+//! replica takes over. If no other replica can, unreadable records are skipped, unless the shard
+//! requires a [strict load](Shard::STRICT_LOAD).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +22,13 @@ use crate::control::Images;
 use crate::replica::{Fetch, Partition, Reader, ReplicaError};
 
 const READ_BYTES: usize = 4 << 20;
-/// The decompressed size up to which a batch is loaded. It is the limit of the batch format,
-/// because the batch may have been admitted under a higher `max.message.bytes` than today's.
+/// The maximum decompressed size of a batch during loading. It is the batch format's own limit,
+/// because the batch may have been written under a higher `max.message.bytes`.
 const STORED_BYTES_MAX: usize = i32::MAX as usize;
 /// How long a coordinator waits for the records that it has loaded to be replicated, so that
-/// another failover cannot undo what it tells clients. After the timeout it serves anyway, unless
-/// [`Shard::STRICT_LOAD`] is set: with too few in-sync replicas, writes fail but reads still work.
+/// another failover cannot undo its responses to clients. After the timeout it starts serving
+/// anyway, so that reads work even with too few in-sync replicas. The timeout does not apply if
+/// [`Shard::STRICT_LOAD`] is set.
 const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 /// The initial backoff after a failed replay. It doubles with each failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -39,7 +41,8 @@ const SKIP_CORRUPT_AFTER: Duration = Duration::from_secs(2);
 pub(super) struct Loader<S: Shard> {
     pub(super) config: S::Config,
     pub(super) images: Images,
-    /// Used to report partitions whose local logs cannot be read.
+    /// The channel for reporting partitions whose local logs cannot be read, so that another
+    /// replica can take over as leader.
     pub(super) corrupt_partitions: mpsc::Sender<Arc<Partition>>,
     /// Bounds how many logs are replayed at a time. Each replay keeps a processor busy.
     pub(super) loads: Arc<Semaphore>,
@@ -65,8 +68,8 @@ impl<S: Shard> Loader<S> {
         let mut backoff = RETRY_BACKOFF;
         loop {
             let started_ms = monotonic_ms();
-            // Give up on corrupt records only after several retries, and if no other replica can
-            // lead.
+            // Skip corrupt records only after several retries, and only if no other replica can
+            // become the leader.
             let skip_corrupt =
                 !S::STRICT_LOAD && backoff > SKIP_CORRUPT_AFTER && partition.leads_alone();
             match self.replay(partition, leader_epoch, skip_corrupt).await {
@@ -79,8 +82,8 @@ impl<S: Shard> Loader<S> {
                 }
                 Err(error) => {
                     tracing::warn!("{}: cannot load the coordinator state: {error}", partition.id);
-                    // The ISR task also checks all partitions for corruption periodically, so a
-                    // full queue only delays the report.
+                    // Report the partition as possibly corrupt. If the queue is full, the report is
+                    // only delayed, because the ISR task also checks all partitions periodically.
                     self.corrupt_partitions.try_send(partition.clone()).ok();
                 }
             }
@@ -166,31 +169,31 @@ impl<S: Shard> Loader<S> {
             tokio::time::timeout(REPLICATION_WAIT, replicated).await.ok();
         } else if !mutants::active(Mutant::ServeUnreplicatedLoad) {
             replicated.await;
-            // The wait for replication also ends when the leadership is lost. The loaded records
-            // may then be truncated, so never serve them: block until the load is cancelled.
+            // If this broker has lost the leadership, the loaded records may be truncated and must
+            // not be served. In that case, wait here until the load task is cancelled.
             if partition.with_leader_log(leader_epoch, |_, _| ()).is_err() {
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Waits for the metadata image that made this broker the leader. Every topic that the log
-    /// names was created before that image, so the shard can treat a topic missing from it as
-    /// deleted.
+    /// Waits for the metadata image that made this broker the leader. Every topic mentioned in the
+    /// coordinator's log was created before that image, so the coordinator can treat a topic that
+    /// is missing from the image as deleted.
     async fn wait_for_image(&self, partition: &Partition, leader_epoch: i32) {
         let mut changes = self.images.changes();
         let has_epoch = |image: &ClusterImage| {
             image.partitions.get(&partition.id).is_some_and(|it| it.leader_epoch >= leader_epoch)
         };
         while !has_epoch(&self.images.load()) {
-            // This cannot fail, because `images` owns the sender.
+            // Ignore the result: `images` owns the watch sender, so the channel cannot close.
             changes.changed().await.ok();
         }
     }
 }
 
-/// Why replaying a coordinator's log failed. A decoding error despite a valid checksum is not disk
-/// corruption: every replica has the same data.
+/// Why replaying a coordinator's log failed. Decoding errors are distinguished from disk
+/// corruption, because a record with a valid checksum is the same on every replica.
 #[derive(Debug, thiserror::Error)]
 enum FeedError {
     #[error(transparent)]

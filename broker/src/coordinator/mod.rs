@@ -29,16 +29,18 @@ use crate::replica::{LeadershipChange, Partition};
 use load::Loader;
 use serve::Serving;
 
-/// A function that starts the network or background work that a shard asks for. Dropping the
-/// returned future cancels the work.
+/// A function that starts the network or background work that a coordinator's state machine (a
+/// [`Shard`]) requests. Dropping the returned future cancels the work.
 pub type Calls<S> =
     Arc<dyn Fn(<S as Shard>::Call) -> BoxFuture<'static, <S as Shard>::Outcome> + Send + Sync>;
 
-/// Runs the shards that this broker leads, and routes requests to them.
+/// Runs one coordinator state machine (a [`Shard`]) for each internal topic partition that this
+/// broker leads, and routes requests to them.
 pub struct Runtime<S: Shard> {
     loader: Loader<S>,
     calls: Calls<S>,
-    /// Signals every metadata change. The value counts the changes that delete topics.
+    /// Notifies the coordinator tasks of every metadata change. The value is the number of updates
+    /// so far that deleted topics.
     metadata: watch::Sender<u64>,
     shards: RwLock<BTreeMap<i32, Handle<S>>>,
 }
@@ -50,7 +52,8 @@ struct Handle<S: Shard> {
 
 enum Message<S: Shard> {
     Request(S::Request, oneshot::Sender<S::Reply>),
-    /// Reads the shard's state. The message is dropped if the shard is still loading.
+    /// Runs a closure that reads the coordinator's state. The message is dropped if the partition
+    /// is still loading.
     Inspect(Box<dyn FnOnce(&S) + Send>),
 }
 
@@ -72,13 +75,14 @@ impl<S: Shard> Runtime<S> {
         }
     }
 
-    /// Starts a partition's shard when this broker becomes the leader, and stops it when the broker
-    /// loses the leadership.
+    /// Starts the coordinator task of a partition when this broker becomes its leader, and stops
+    /// the task when the broker loses the leadership.
     pub fn follow(&self, change: LeadershipChange) {
         let index = change.id.partition;
         let mut shards = self.shards.write().expect("no panic under this lock");
         let Some(partition) = change.leading else {
-            // Dropping the sender makes the task fail its waiting requests and exit.
+            // Drop the channel sender, which makes the partition's coordinator task fail its
+            // pending requests and exit.
             shards.remove(&index);
             return;
         };
@@ -93,7 +97,7 @@ impl<S: Shard> Runtime<S> {
         tokio::spawn(coordinate(loader, calls, partition, leader_epoch, messages, metadata));
     }
 
-    /// Sends a request to the shard of a partition, and waits for the reply.
+    /// Sends a request to the coordinator of an internal topic partition, and waits for the reply.
     pub async fn call(&self, partition: i32, request: S::Request) -> S::Reply {
         let sender = {
             let shards = self.shards.read().expect("no panic under this lock");
@@ -104,19 +108,21 @@ impl<S: Shard> Runtime<S> {
         let (reply, replied) = oneshot::channel();
         match sender.try_reserve() {
             Ok(permit) => permit.send(Message::Request(request, reply)),
-            // The shard's queue is full. Clients back off and retry.
+            // The coordinator's request queue is full, so return an error that makes clients back
+            // off and retry.
             Err(mpsc::error::TrySendError::Full(())) => {
                 return S::reject(&request, Rejection::NotAvailable);
             }
             Err(mpsc::error::TrySendError::Closed(())) => return moved,
         }
-        // Drop the sender before waiting, because the coordinator shard cannot unload while one
-        // exists.
+        // Drop the channel sender before waiting, because the coordinator task cannot exit while a
+        // sender exists.
         drop(sender);
         replied.await.unwrap_or(moved)
     }
 
-    /// Calls `read` on every loaded shard. A shard whose queue is full is skipped.
+    /// Calls `read` on the coordinator state of every loaded partition. Skips a partition whose
+    /// request queue is full.
     pub async fn inspect<T: Send + 'static>(&self, read: fn(&S) -> T) -> Vec<T> {
         let start = |handle: &Handle<S>| {
             let (sender, value) = oneshot::channel();
@@ -129,7 +135,7 @@ impl<S: Shard> Runtime<S> {
         futures::future::join_all(values).await.into_iter().flatten().collect()
     }
 
-    /// Sends the same request to every shard of this broker.
+    /// Sends `request` to the coordinator of every internal topic partition that this broker leads.
     pub async fn call_all(&self, request: S::Request) -> Vec<S::Reply> {
         let partitions: Vec<i32> =
             self.shards.read().expect("no panic under this lock").keys().copied().collect();
@@ -140,9 +146,9 @@ impl<S: Shard> Runtime<S> {
         replies
     }
 
-    /// Signals that the latest image has deleted topics. Each shard compares its state with the
-    /// image when it handles the signal, or when it finishes loading. Nothing is queued, so no
-    /// deletion is missed.
+    /// Notifies the coordinator tasks that the latest metadata image has deleted topics. Each task
+    /// compares its state with the image when it handles the notification or finishes loading. This
+    /// uses no bounded queue, so no deletion can be missed.
     pub fn topics_deleted(&self) {
         self.metadata.send_modify(|deletions| *deletions += 1);
     }
@@ -154,8 +160,8 @@ impl<S: Shard> Runtime<S> {
     }
 }
 
-/// Loads and serves the shard of one partition, until the leadership is lost and the sender of
-/// `messages` is dropped.
+/// Loads and runs the coordinator for one partition. Returns when the sender of `messages` is
+/// dropped, which happens when this broker loses the leadership.
 async fn coordinate<S: Shard>(
     loader: Loader<S>,
     calls: Calls<S>,

@@ -1,4 +1,6 @@
-//! Runs a loaded shard: gives it one event at a time, and carries out the effects.
+//! The event loop of a loaded coordinator shard (the state machine of one internal topic
+//! partition). It feeds the shard one event at a time, and performs the resulting writes, replies
+//! and calls.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -20,14 +22,14 @@ use crate::clock::{monotonic_ms, now_ms};
 use crate::control::Images;
 use crate::replica::{Completion, Partition, ReplicaError};
 
-/// The longest sleep, which also applies when a shard has no timer.
+/// The longest time that the coordinator's event loop sleeps, even if no timer is pending.
 const SLEEP_MAX_MS: i64 = 3_600_000;
 
 type Written = BoxFuture<'static, (WriteId, Result<(), WriteError>)>;
 
-/// An input to the event loop of a loaded shard.
+/// An input to the event loop of one partition's coordinator.
 enum Event<S: Shard> {
-    /// A message for the shard, or `None` if this broker has lost the partition's leadership.
+    /// A message for the coordinator, or `None` if this broker has lost the partition's leadership.
     Message(Option<Message<S>>),
     Written(WriteId, Result<(), WriteError>),
     Called(S::Outcome),
@@ -172,7 +174,8 @@ impl<S: Shard> Serving<S> {
     }
 }
 
-/// The clock of all timers. It is monotonic, so changes of the system time do not affect it.
+/// The current time in milliseconds for coordinator timers. It is monotonic, so changes of the
+/// system time do not affect it.
 fn timer_ms() -> i64 {
     if mutants::active(Mutant::TimeSessionsByWallClock) { now_ms() } else { monotonic_ms() }
 }

@@ -1,4 +1,5 @@
-//! Tests the runtime on the log of a real partition, mostly with a shard that sums numbers.
+//! Tests the coordinator runtime on the log of a real partition, mostly with a toy coordinator that
+//! sums numbers.
 
 use std::array::TryFromSliceError;
 use std::collections::HashMap;
@@ -29,7 +30,7 @@ use crate::control::{Images, Published};
 use crate::replica::{Disks, LeadershipChange, Partition};
 
 const ME: i32 = 1;
-/// The topic whose id the shard tracks.
+/// The topic whose id the test coordinator tracks.
 const TOPIC: &str = "t";
 
 #[derive(Default)]
@@ -259,7 +260,7 @@ impl<const STRICT: bool> Fixture<STRICT> {
         broker
     }
 
-    /// Retries the request while the shard is loading, as clients do.
+    /// Sends `request`, retrying while the coordinator is loading, as clients do.
     async fn call_loaded(&self, request: SumRequest) -> Result<i64, Rejection> {
         loop {
             match self.call(request.clone()).await {
@@ -339,7 +340,8 @@ async fn a_topic_that_is_replaced_while_a_shard_loads_is_not_missed() {
     let mut broker = Broker::new();
     broker.replace_topic(1);
     broker.publish();
-    // The shard must wait for the image that made this broker the leader, and ignore older ones.
+    // Become the leader without publishing the new metadata image. The coordinator must keep
+    // loading until that image is published.
     broker.lead(1);
     assert_eq!(broker.call(SumRequest::Topic).await, Err(Rejection::Loading));
     broker.replace_topic(2);

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use partition_log::{DiskSpace, reserve};
 
-/// Re-replicating a lost log must leave 1/N of the disk free, so that the other logs can grow.
+/// Re-replicating a lost log must leave the disk size divided by this number free, so that the
+/// other logs can grow.
 const REPAIR_MARGIN_SHARE: u64 = 10;
 
 /// Why a log is being copied into a log directory, which determines how much space must stay free.
@@ -13,11 +14,11 @@ const REPAIR_MARGIN_SHARE: u64 = 10;
 pub(super) enum Purpose {
     /// Re-replicating a lost log. A tenth of the disk and the reserved space must stay free.
     Repair { reserved_bytes: u64 },
-    /// A replica move that an operator requested. It must leave as much free space as a full log
-    /// directory needs to become writable again.
+    /// A replica move that an operator requested. The move must leave free the same headroom that a
+    /// full log directory must regain before it accepts writes again.
     Move,
-    /// Copying records to or from a stray (a log that is kept but not served). It needs no margin,
-    /// because the original is removed afterwards.
+    /// Copying records to or from a stray (a log that is kept but not served). No extra space must
+    /// stay free, because the original records are removed afterwards.
     Stray,
 }
 
@@ -44,8 +45,8 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Computes the available space: the free bytes, less the margin for `purpose` and the
-    /// `promised_bytes` that logs being copied still need.
+    /// Computes the space available for copying logs: the disk's free bytes, minus the safety
+    /// margin for `purpose`, minus `promised_bytes` (the space that copies in progress still need).
     pub(super) fn new(
         directory: &Path,
         disk: DiskSpace,
@@ -104,7 +105,7 @@ pub(super) fn spend_in_first(
     Err(errors.into_iter().max_by_key(|it| it.spare_bytes).expect("there is a candidate"))
 }
 
-/// Displays a size in the largest unit that leaves two digits.
+/// Formats a byte count in the largest binary unit in which the value is at least 10.
 pub(super) struct ByteSize(pub(super) u64);
 
 impl fmt::Display for ByteSize {

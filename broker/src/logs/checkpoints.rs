@@ -1,8 +1,8 @@
 //! Kafka's checkpoint files in a log directory, with one entry for each topic name and partition.
 //!
-//! A deleted topic and a new one may have the same name. So the entry of a name is durably removed
-//! before a new log of that name is created. The entry of a replica that fails to open is kept,
-//! because it proves that the replica had records.
+//! A deleted topic and a new one may have the same name, so the old entry is durably removed before
+//! a new log of that name is created. The entry of a replica that fails to open is kept, because it
+//! proves that the replica had records.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,8 +37,8 @@ impl CheckpointOffsets {
         Self { high_watermark: 0, recovery_point: -1, log_start_offset: 0, cleaned_offset: None };
 
     /// A placeholder checkpoint entry for a lost log that is waiting for disk space. Unlike
-    /// [`Self::LOST`], it makes later starts check the space before they re-replicate the log, even
-    /// if no log directory is known to be missing by then.
+    /// [`Self::LOST`], it forces a disk space check before the log is re-replicated after a
+    /// restart, even if no log directory is missing by then.
     pub(super) const UNCOPIED: Self = Self { recovery_point: -2, ..Self::LOST };
 
     /// The offsets to assume for a log without checkpoint entries. The recovery point is the start
@@ -77,10 +77,11 @@ pub struct LogDirectory {
     /// The broker epoch in the clean shutdown file, or -1 if Apache Kafka wrote the file without
     /// one. If the file exists (`Some`), no log needs recovery.
     pub clean_epoch: Option<i64>,
-    /// Whether no broker has used this directory yet. If so, it may be the replacement for a failed
-    /// disk, and there is no record of which replicas that disk held.
+    /// Whether no broker has used this directory yet. If so, it may replace a failed disk, whose
+    /// list of replicas was lost with it.
     pub(super) is_new: bool,
-    /// The ids of all the broker's log directories during the last run that used this directory.
+    /// The ids of all log directories that the broker had when it last used this directory. `None`
+    /// if they are not recorded.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
     high_watermarks: Mutex<HighWatermarks>,
     contents: Mutex<Contents>,
@@ -93,9 +94,9 @@ struct Contents {
     /// Whether checkpoint entries were removed without an fsync, so that a power loss could bring
     /// them back.
     has_unsynced_removals: bool,
-    /// Whether writing the checkpoint files is postponed until [`LogDirectory::release`]. Earlier
-    /// files in a new directory would omit lost replicas, which the next start would then treat as
-    /// new.
+    /// Whether writing the checkpoint files is postponed until [`LogDirectory::release`]. Files
+    /// written earlier in a new directory would have no entries for lost replicas, so the next
+    /// startup would treat those replicas as new.
     defers_writes: bool,
     /// The ids of the broker's log directories, as stored in this directory's `janus-log-dirs`
     /// file.
@@ -117,7 +118,8 @@ impl LogDirectory {
         for (name, offset) in offsets(checkpoint::LOG_START_OFFSETS)? {
             checkpointed.entry(name).or_default().log_start_offset = offset;
         }
-        // If this file is unreadable, compaction starts over.
+        // Ignore an unreadable cleaner checkpoint. The only effect is that compaction starts from
+        // the beginning of each log.
         for (name, offset) in offsets(checkpoint::CLEANER_OFFSETS).unwrap_or_default() {
             checkpointed.entry(name).or_default().cleaned_offset = Some(offset);
         }
@@ -140,14 +142,15 @@ impl LogDirectory {
         })
     }
 
-    /// Removes the clean shutdown marker. Call it just before the first log is opened, and not
-    /// earlier, so that a startup that fails before then changes nothing.
+    /// Removes the clean shutdown marker. Call it just before the first log is opened, so that a
+    /// startup that fails earlier leaves the marker intact.
     pub fn begin(&self) -> Result<(), StorageError> {
         checkpoint::clear_clean_shutdown(&self.path)
     }
 
-    /// Enables the deferred writes of checkpoint files. Call it once the broker knows its replicas
-    /// from the metadata, and has searched for the log of each.
+    /// Allows the checkpoint files to be written, which is postponed during startup. Call it once
+    /// the broker has its replica assignments from the metadata, and has searched for the log of
+    /// each replica.
     pub(super) fn release(&self) {
         self.lock().defers_writes = false;
     }
@@ -164,7 +167,7 @@ impl LogDirectory {
         self.high_watermarks.lock().expect("no panic under this lock")
     }
 
-    /// Makes all entries durable.
+    /// Writes and fsyncs all checkpoint entries of this log directory.
     pub(super) fn sync(&self) -> Result<(), StorageError> {
         self.write(Vec::new)?;
         checkpoint::sync(&self.path)

@@ -103,7 +103,8 @@ impl RepairCopies {
         due.map(|(key, _)| *key).collect()
     }
 
-    /// Stores the log sizes that a leader returned. `None` means that it did not report that one.
+    /// Stores the log sizes that a leader returned. A size is `None` if the leader did not report
+    /// it for that replica.
     pub fn set_sizes(&self, sizes: Vec<(ReplicaKey, Option<u64>)>, now_ms: i64) {
         let mut copies = self.lock();
         for (key, leader_bytes) in sizes {
@@ -143,14 +144,14 @@ impl RepairCopies {
         Some(leader_bytes)
     }
 
-    /// Postpones re-replication until the leader's log size is known. Returns the latest reason for
-    /// postponing it.
+    /// Postpones re-replication of a lost log until the size of the leader's log is known. Returns
+    /// the latest reason for the postponement.
     pub(super) fn await_size(&self, key: ReplicaKey) -> Deferral {
         self.change(key, |copy| copy.deferral.get_or_insert(Deferral::Unsized).clone())
     }
 
-    /// Postpones re-replication until there is disk space. Returns false if it already waits for
-    /// that.
+    /// Postpones re-replication of a lost log until there is disk space. Returns false if it was
+    /// already postponed for lack of space.
     pub(super) fn await_space(&self, key: ReplicaKey, error: NoSpace) -> bool {
         let before = self.change(key, |copy| copy.deferral.replace(Deferral::NoSpace(error)));
         !matches!(before, Some(Deferral::NoSpace(_)))

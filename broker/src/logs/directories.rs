@@ -1,4 +1,5 @@
-//! All of `log.dirs`: their checkpoints, their health, and the replicas in each.
+//! The set of all log directories (`log.dirs`), with their checkpoints, their health, and the
+//! replicas in each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -76,7 +77,7 @@ impl Directories {
         in_use.into_iter().map(|at| (at, &self[at]))
     }
 
-    /// The failed directories whose logs have yet to be closed.
+    /// The indexes of the failed log directories whose logs have yet to be closed.
     pub fn awaiting_retirement(&self) -> Vec<usize> {
         let mut failed = self.health.failed_directories();
         failed.retain(|at| self.placement().in_use().contains(at));
@@ -117,7 +118,7 @@ impl Directories {
         &self.health
     }
 
-    /// The index of the directory that a setting or a request names.
+    /// The index of the log directory at `path`, as given in a config value or a request.
     pub fn find(&self, path: &Path) -> Option<usize> {
         self.iter().position(|it| is_same_path(&it.path, path))
     }
@@ -136,12 +137,12 @@ impl Directories {
         self.moves.lock().expect("no panic under this lock")
     }
 
-    /// The directory of an open log.
+    /// The index of the log directory that holds a replica's open log.
     pub fn directory_of(&self, key: ReplicaKey) -> Option<usize> {
         self.placement().directory_of(key)
     }
 
-    /// The open logs in a directory.
+    /// The replicas that have an open log in the log directory with this index.
     pub fn keys_in(&self, directory: usize) -> Vec<ReplicaKey> {
         self.placement().keys_in(directory)
     }
@@ -150,12 +151,14 @@ impl Directories {
         self.placement().is_cordoned(directory)
     }
 
-    /// Whether the broker last ran without this directory.
+    /// Whether this log directory was unused during the broker's previous run, for example because
+    /// its disk had failed.
     pub(super) fn was_left_out(&self, directory: &LogDirectory) -> bool {
         self.last_lists().any(|ids| !ids.contains(&directory.id))
     }
 
-    /// Whether the broker runs with fewer directories than it is configured with, or last ran with.
+    /// Whether a log directory is missing: one in `log.dirs` is offline, or the previous run had
+    /// more directories.
     pub(super) fn are_fewer(&self) -> bool {
         !self.offline().is_empty() || self.last_lists().any(|ids| ids.len() > self.len())
     }
@@ -164,8 +167,9 @@ impl Directories {
         self.iter().filter_map(|it| it.last_log_dirs.as_ref())
     }
 
-    /// Durably removes the checkpoint entries of some partitions in every directory. Reports the
-    /// errors, and returns them by directory: an entry applies only to a log in its own directory.
+    /// Durably removes the checkpoint entries of the partitions in `names` from every log
+    /// directory. Reports any errors, and returns them keyed by directory index, because a leftover
+    /// entry affects only a log in the same directory.
     pub(super) fn forget(&self, names: &BTreeSet<Name>) -> BTreeMap<usize, StorageError> {
         let mut errors = BTreeMap::new();
         for (at, directory) in self.in_use().filter(|_| !names.is_empty()) {
@@ -190,8 +194,9 @@ impl Directories {
         }
     }
 
-    /// Writes the ids of all current log directories into each of them. That overwrites the only
-    /// evidence of a missing directory, so it first syncs the checkpoint entries of lost replicas.
+    /// Writes the ids of all current log directories into each of them. The old lists are the only
+    /// evidence that a directory is missing, so the checkpoint entries of lost replicas are synced
+    /// first.
     pub(super) fn record_log_dirs(&self) {
         let in_use: Vec<&LogDirectory> = self.in_use().map(|(_, it)| it).collect();
         let ids: Vec<Uuid> = in_use.iter().map(|it| it.id).collect();
@@ -209,7 +214,8 @@ impl Directories {
         }
     }
 
-    /// Frees the entries in the high watermark files of replicas that have left this broker.
+    /// Frees the high watermark file slots of the replicas that are no longer assigned to this
+    /// broker.
     pub(super) fn release_slots(&self, has_left: impl Fn(&ReplicaKey) -> bool) {
         for (_, directory) in self.working() {
             if let Err(error) = directory.high_watermarks().release(&has_left) {
@@ -219,7 +225,8 @@ impl Directories {
     }
 }
 
-/// Ignores trailing and doubled slashes and `.` components. Does not resolve symbolic links.
+/// Compares two paths, ignoring trailing and doubled slashes and `.` components. Does not resolve
+/// symbolic links.
 fn is_same_path(a: &Path, b: &Path) -> bool {
     matches!((std::path::absolute(a), std::path::absolute(b)), (Ok(a), Ok(b)) if a == b)
 }

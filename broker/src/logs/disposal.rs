@@ -16,8 +16,8 @@ use super::directories::Directories;
 use super::placement::ReplicaKey;
 use super::stray_store::{StrayStore, names_in, remove_files};
 
-/// The parts of a metadata update, besides its image, that show which topics and replicas were
-/// removed on purpose. They decide which logs are safe to delete.
+/// The parts of a metadata update that show which topics and replicas were removed on purpose. The
+/// broker uses them, together with the metadata image, to decide which logs are safe to delete.
 pub struct Evidence<'a> {
     /// The previous metadata image, if it came from the same controller on the same stream. A topic
     /// or replica that has disappeared since that image was removed on purpose, not lost.
@@ -104,7 +104,8 @@ impl Disposer {
     pub fn learn(&self, image: &ClusterImage, records: &[Record], evidence: &Evidence<'_>) {
         let me = self.me;
         let mut proofs = self.proofs();
-        // Rebuild from the image on a new metadata stream: a metadata recovery may have undone the
+        // Rebuild the index of deletion records from the image if it is too large, or if a new
+        // metadata stream has started. A disaster recovery of the metadata may have undone
         // deletions that the previous controller reported.
         if evidence.continues.is_none() || proofs.is_full() {
             *proofs = Proofs::of(image, me);
@@ -122,14 +123,15 @@ impl Disposer {
         }
     }
 
-    /// Deletes each log, or sets it aside as a stray (kept but not served). After a failure its
-    /// directory stays in place, and no other log can take its name.
+    /// Deletes each log in `departures`, or renames it to a stray (kept but not served). If that
+    /// fails, the log's directory stays in place and blocks a new log of the same name.
     pub(super) fn dispose(&self, image: &ClusterImage, departures: &[Departure]) {
         for (at, directory) in self.directories.iter().enumerate() {
             let here = || departures.iter().filter(|it| it.directory == at);
             let names: BTreeSet<&Name> = here().map(|it| &it.name).collect();
-            // Remove the checkpoint entries first, or they might apply to the next topic of that
-            // name. Continue if that fails, because deleting the logs is what frees a full disk.
+            // Remove the checkpoint entries before the logs, so that they cannot apply to a future
+            // topic of the same name. Continue if that fails, because deleting the logs is what
+            // frees a full disk.
             if !names.is_empty()
                 && let Err(error) = directory.forget(|name| names.contains(name))
             {
@@ -158,8 +160,8 @@ impl Disposer {
             Some(id) if self.proofs().is_deleted(image, id) => {
                 return delete(partition_log::Reason::TopicDeleted);
             }
-            // Delete an empty log, unless its topic may have been lost from the metadata
-            // (`unassigned`). Such a log is kept as evidence that the partition existed.
+            // Delete an empty log. If its topic may have been lost from the metadata (`unassigned`
+            // is set), keep the log instead, as evidence that the partition existed.
             None if stray::is_blank(&path) => return delete(partition_log::Reason::Empty),
             _ => {}
         }

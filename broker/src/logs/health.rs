@@ -20,8 +20,8 @@ use super::budget::{Budget, ByteSize, Purpose};
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
     Available,
-    /// A write has failed for lack of space. The directory rejects appends, but the broker tries to
-    /// free space before it tells the controller.
+    /// A write has failed for lack of space. The directory rejects appends while the broker tries
+    /// to free space. The controller is told only if that fails.
     Exhausted {
         error: String,
         needed_bytes: u64,
@@ -38,8 +38,8 @@ pub struct DiskStatus {
     /// Whether the controller tracks the state of each replica. If not, it can only take the whole
     /// broker out of service, so one full directory stops the writes to all.
     is_per_directory: bool,
-    /// Whether startup log recovery has finished. Until then, restarting after a disk failure costs
-    /// nothing.
+    /// Whether startup log recovery has finished. Until then a disk failure simply restarts the
+    /// process, because no partitions are being served yet.
     has_recovered: bool,
     /// The file or directory whose failure ends the process, and the error.
     failure: Option<(PathBuf, String)>,
@@ -50,7 +50,7 @@ impl DiskStatus {
         self.failure.is_some()
     }
 
-    /// Whether full directories keep the whole broker from storing records.
+    /// Whether the whole broker is read-only because of full log directories.
     pub fn is_read_only(&self) -> bool {
         let (full, failed) =
             (self.in_state(&State::Full).len(), self.in_state(&State::Failed).len());
@@ -68,7 +68,7 @@ pub struct DiskHealth {
     /// The space reserved in each log directory for a full disk (`janus.log.dir.reserved.bytes`).
     reserved_bytes: u64,
     status: watch::Sender<DiskStatus>,
-    /// Whether every directory is writable. It saves each append the lock of `status`.
+    /// Whether every log directory is writable. Appends read this flag to avoid locking `status`.
     is_healthy: AtomicBool,
 }
 
@@ -136,7 +136,7 @@ impl DiskHealth {
             || self.status.borrow().states[directory] == State::Available
     }
 
-    /// The directories that have been declared full.
+    /// The indexes of the log directories that have been declared full.
     pub fn full(&self) -> Vec<usize> {
         self.status.borrow().in_state(&State::Full)
     }
@@ -150,8 +150,8 @@ impl DiskHealth {
         self.status.borrow().states[directory] == State::Failed
     }
 
-    /// The log directories in which a write has just run out of space. The caller must either free
-    /// space and call [`Self::take_reserve`], or call [`Self::declare_full`].
+    /// The indexes of the log directories in which a write has just run out of space. The caller
+    /// must either free space and call [`Self::take_reserve`], or call [`Self::declare_full`].
     pub fn exhausted(&self) -> Vec<usize> {
         let status = self.status.borrow();
         let is_exhausted = |at: &usize| matches!(status.states[*at], State::Exhausted { .. });
@@ -220,7 +220,8 @@ impl DiskHealth {
         }
     }
 
-    /// Gives up on freeing space in an exhausted directory, so that its replicas become read-only.
+    /// Marks a log directory as full after freeing space in it has failed. Its replicas become
+    /// read-only.
     pub fn declare_full(&self, directory: usize) {
         let state = self.status.borrow().states[directory].clone();
         let State::Exhausted { error, needed_bytes } = state else { return };
@@ -266,7 +267,8 @@ impl DiskHealth {
         })
     }
 
-    /// Reports an error after which the contents of the disk are unknown.
+    /// Reports an I/O error that leaves the files in an unknown state, so that their log directory
+    /// is treated as failed.
     pub fn fail(&self, error: &StorageError) {
         self.fail_at(&error.path, error);
     }
@@ -277,8 +279,8 @@ impl DiskHealth {
         }
     }
 
-    /// Marks the directory that contains `path` as failed, provided that the process can continue
-    /// without it. Returns whether it can.
+    /// Marks the log directory that contains `path` as failed, provided that the broker can keep
+    /// running without it. Returns whether the broker can keep running.
     pub fn take_offline(&self, path: &Path, error: &dyn Display) -> bool {
         let Some(at) = self.containing(path) else { return false };
         let is_news = self.update(|status| {

@@ -1,4 +1,5 @@
-//! Lists the logs that are on disk but not open, for a metadata recovery.
+//! Lists the logs that are on disk but not open. Controllers use this list to rebuild lost cluster
+//! metadata.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,8 +31,9 @@ pub(super) fn add_unopened(directories: &[LogDirectory], logs: &mut Inventory) -
     Ok(())
 }
 
-/// Adds the strays (logs kept but not served) that would be used again if their partition were
-/// assigned to this broker. Of several for one partition, it reports the most complete.
+/// Adds to `logs` the strays (logs kept but not served) that would be served again if their
+/// partition were assigned to this broker. If a partition has several strays, only the most
+/// complete one is reported.
 pub(super) fn add_strays(strays: Vec<Stray>, logs: &mut Inventory) {
     for stray in strays.into_iter().filter(|it| it.reason.returns()) {
         let Some(id) = stray.topic_id else { continue };

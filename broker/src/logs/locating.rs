@@ -13,7 +13,7 @@ use super::disposal::Departure;
 use super::placement::ReplicaKey;
 use super::stray_store::{StrayEntry, StrayStore};
 
-/// Where the records of a replica are.
+/// Where on this broker's disks the records of a replica were found, if anywhere.
 pub(super) enum Location {
     /// The log is in the log directory with this index. `has_topic_id` is true if its
     /// `partition.metadata` file has the expected topic id.
@@ -25,7 +25,8 @@ pub(super) enum Location {
     New,
     /// The replica may have had records, but its directory is missing.
     Lost,
-    /// Two logs have records, and it is unknown which is current.
+    /// Two log directories have a non-empty log of the replica, and it is unknown which log is
+    /// current.
     Ambiguous(PathBuf, PathBuf),
 }
 
@@ -35,13 +36,14 @@ pub(super) struct Locator<'a> {
     /// Whether the broker is starting up, that is, applying its first metadata update.
     pub(super) is_startup: bool,
     /// Whether the log directories were last used with another cluster, and so have no record of
-    /// this cluster's replicas. Such directories are accepted if that cluster had no topics.
+    /// this cluster's replicas. The broker accepts such directories if that cluster had no topics.
     pub(super) has_other_store: bool,
 }
 
 impl Locator<'_> {
-    /// Finds the log of a replica. Also returns the other directories with the replica's name,
-    /// which must be disposed of. `chosen` is the stray that an operator has selected as the log.
+    /// Finds the log of a replica. Also returns any other partition directories of the same name,
+    /// which the caller must dispose of. `chosen` is a stray (a log kept but not served) that an
+    /// operator has selected as the replica's log.
     pub(super) fn locate(
         &self,
         key: ReplicaKey,
@@ -60,9 +62,9 @@ impl Locator<'_> {
                 || directories[at].checkpointed(name).is_some_and(|it| it.recovery_point > 0);
             match partition_log::topic_id_of(&path(at)) {
                 Ok(Some(id)) if id == key.0 => logs.push((at, true)),
-                // Accept a log without a topic id only if it was ever synced, which makes the id
-                // durable. Otherwise it may belong to a deleted topic that a power loss brought
-                // back.
+                // Accept a log without a topic id only if the log has been synced at least once. A
+                // never-synced log may belong to a deleted topic whose directory reappeared after a
+                // power loss.
                 Ok(None) if was_synced() => logs.push((at, false)),
                 // Treat a never-synced log with a half-written topic id as corrupt, because it may
                 // belong to a deleted topic. A partition's only replica is kept anyway, and its
@@ -95,8 +97,9 @@ impl Locator<'_> {
             |at: usize| (!stray::is_blank(&path(at)), !directories.was_left_out(&directories[at]));
         logs.sort_by_key(|log| rank(log.0));
         let is_tie = |logs: &[(usize, bool)]| matches!(logs, [.., a, b] if rank(a.0) == rank(b.0) && rank(a.0).0);
-        // Break a tie by last epoch and end offset, as in an election. Both logs were replicated
-        // from leaders, so the more advanced one has the committed records of the other.
+        // Break a tie between two logs by last leader epoch and end offset, as in an election. Both
+        // were replicated from leaders, so the more advanced log has all committed records of the
+        // other.
         let progress =
             |at: usize| Summary::read(&path(at)).ok().map(|it| (it.last_epoch, it.end_offset));
         let is_comparable =

@@ -145,7 +145,8 @@ impl LogManager {
             self.disposer.sweep(image, &names.collect());
         }
         self.directories.release_slots(|key| !is_assigned(*key));
-        // Allow checkpoint writes, now that they would list every replica of a directory.
+        // Enable the postponed checkpoint writes. At this point every replica is known, so the
+        // files will be complete.
         self.directories.iter().for_each(LogDirectory::release);
         write_checkpoints();
         self.directories.record_log_dirs();
@@ -193,8 +194,8 @@ impl LogManager {
             is_startup,
         };
         let opened = opener.open(requests, locations, &|| self.repair_budgets(size_of));
-        // Record which directories are in use, so that the next start prefers their logs if the
-        // failed directory comes back.
+        // Record which log directories are still in use. If a failed directory comes back at the
+        // next startup, its outdated logs then lose against the logs in these directories.
         if !is_startup && self.directories.in_use().count() < self.directories.len() {
             self.directories.record_log_dirs();
         }
@@ -241,7 +242,8 @@ impl LogManager {
         Ok(Relocation::begin(self.directories.clone(), key, id, to)?)
     }
 
-    /// Returns a log's directory, and keeps moves from changing it. Call it before closing the log.
+    /// Removes a log from the directory placement, so that a move in progress cannot relocate it,
+    /// and returns the index of its log directory. Call it before closing the log.
     pub fn detach(&self, key: ReplicaKey) -> Option<usize> {
         self.directories.placement().remove(key)
     }
@@ -252,13 +254,14 @@ impl LogManager {
         let names: BTreeSet<Name> = closed.iter().map(|it| name_of(&it.id)).collect();
         let departures: Vec<_> = closed.into_iter().map(ClosedLog::into_departure).collect();
         self.disposer.dispose(image, &departures);
-        // Remove the checkpoint entries in all directories: another one may have an entry from a
-        // time when the log was missing.
+        // Remove the checkpoint entries from all log directories, because another directory may
+        // have a placeholder entry from a time when the log was missing.
         self.directories.forget(&names);
         self.release(&keys);
     }
 
-    /// Like [`Self::remove`], for offline replicas.
+    /// Disposes of the logs of offline replicas that are no longer assigned to this broker.
+    /// [`Self::remove`] does the same for replicas whose logs were open.
     pub fn remove_offline(&self, image: &ClusterImage, gone: &[(ReplicaKey, TopicPartition)]) {
         let departures = self.directories.in_use().flat_map(|(at, directory)| {
             gone.iter().map(move |(_, id)| {
@@ -278,8 +281,8 @@ impl LogManager {
     }
 
     /// Removes the marker file that flags a log as being re-replicated. Call it under the
-    /// partition's lock, so that no move brings the marker back, and pass the result to
-    /// [`Self::sync_completed_copies`].
+    /// partition's lock, so that a concurrent move between log directories cannot copy the marker.
+    /// Pass the result to [`Self::sync_completed_copies`].
     pub fn complete_copy(&self, key: ReplicaKey, log: &Log) -> PathBuf {
         self.copies.remove(key);
         if let Err(error) = reserve::unmark_repair_copy(log.directory()) {
@@ -288,9 +291,9 @@ impl LogManager {
         log.directory().to_owned()
     }
 
-    /// Makes the removal of re-replication marker files durable. It runs in the background, because
-    /// the disk is busy and metadata updates must not wait. A marker that a power loss brings back
-    /// is removed again with the first update.
+    /// Makes the removal of re-replication marker files durable. This runs in the background, so
+    /// that metadata updates do not wait for a busy disk. If a marker reappears after a power loss,
+    /// the first metadata update removes it again.
     pub fn sync_completed_copies(&self, paths: Vec<PathBuf>) {
         if paths.is_empty() {
             return;
@@ -315,7 +318,8 @@ impl LogManager {
     }
 
     /// Deletes a partly re-replicated log to free space, provided that it ends below offset
-    /// `limit`. Returns why the replica is offline now, and the files to remove.
+    /// `limit`. Returns the reason that the replica is offline afterwards, and the files that the
+    /// caller must remove.
     pub fn drop_copy(&self, closed: ClosedLog, limit: i64) -> (OpenError, Option<DeletedLog>) {
         let ClosedLog { key, id, directory, log, .. } = closed;
         let is_below_limit = log.log_end_offset() < limit;
@@ -347,8 +351,9 @@ impl LogManager {
     ) -> Result<DeletedLog, StorageError> {
         let (path, report) =
             (directory.path_of(&name), |error: &StorageError| self.health().report(error));
-        // Continue if the checkpoint write fails, because deleting the log is what frees a full
-        // disk. The next periodic checkpoint writes the entry.
+        // Checkpoint the replica as waiting for disk space. Continue if the write fails, because
+        // deleting the log is what frees a full disk, and the next periodic checkpoint writes the
+        // entry.
         directory.write(|| vec![(name, CheckpointOffsets::UNCOPIED)]).inspect_err(report).ok();
         let reason = partition_log::Reason::Interrupted;
         let deleted = DeletedLog::rename(&path, Uuid::new_v4(), reason).inspect_err(report)?;

@@ -34,11 +34,12 @@ pub enum MoveError {
     Storage(#[from] StorageError),
 }
 
-/// Takes a log and its high watermark, switches the log to the target directory, and returns its
-/// high watermark slot there.
+/// A callback that switches a log to the target directory of a move. It takes the log and its high
+/// watermark, and returns the log's slot in the target directory's high watermark file.
 pub type Switch<'a> = &'a mut dyn FnMut(&mut Log, i64) -> Result<HighWatermarkSlot, StorageError>;
 
-/// The copy of an open log in another directory. It must end with [`Relocation::finish`].
+/// An in-progress move of an open log to another log directory. The caller must end it with
+/// [`Relocation::finish`].
 pub struct Relocation {
     directories: Arc<Directories>,
     key: ReplicaKey,
@@ -62,7 +63,8 @@ impl Relocation {
         Ok(Self { directories, key, name: name_of(id), to, future, is_committed: false })
     }
 
-    /// Copies what has changed since the last pass. Returns the bytes of records that it copied.
+    /// Copies to the target directory whatever has changed in the log since the previous call.
+    /// Returns the number of record bytes copied.
     pub fn catch_up(&mut self, pass: &Pass, pace: Pace<'_>) -> Result<u64, StorageError> {
         self.future.catch_up(pass, now_ms(), pace)
     }
@@ -75,7 +77,8 @@ impl Relocation {
     ) -> Result<(), MoveError> {
         let (directories, key) = (self.directories.clone(), self.key);
         let _moves = directories.hold_placement();
-        // Hold this lock to the end, so that a removal of the replica finds the right directory.
+        // Hold the placement lock until the switch is complete, so that a concurrent removal of the
+        // replica looks in the right log directory.
         let mut placement = directories.placement();
         let from = placement.directory_of(key).ok_or(MoveError::Cancelled)?;
         if [from, self.to].into_iter().any(|at| directories.health().has_failed(at)) {
@@ -123,8 +126,9 @@ impl Relocation {
         Ok(slot)
     }
 
-    /// Deletes the copy unless it has replaced the original. If a complete copy stayed, the next
-    /// start could use it although it is outdated by then.
+    /// Ends the move, and deletes the copy in the target directory unless it has replaced the
+    /// original log. A leftover complete copy would become outdated, and the next startup might use
+    /// it.
     pub fn finish(self) -> Result<(), StorageError> {
         let Self { directories, future, is_committed, .. } = self;
         if is_committed {
@@ -134,8 +138,9 @@ impl Relocation {
     }
 }
 
-/// At startup, handles the copies left by interrupted moves: discards a copy if the original log is
-/// still current, and otherwise makes it the replica's log if it is complete.
+/// At startup, cleans up the log copies left by interrupted moves between log directories. A copy
+/// is discarded if the original log is still current. Otherwise a complete copy becomes the
+/// replica's log.
 pub(super) fn finish_interrupted(directories: &Directories) {
     for directory in directories.iter() {
         let finish = |file: String| {
@@ -145,9 +150,9 @@ pub(super) fn finish_interrupted(directories: &Directories) {
             mutants::reach(RecoveryPath::InterruptedMove);
             let holders = directories.iter().filter(|it| it.path.join(&copy.name).is_dir());
             let holders: BTreeSet<Uuid> = holders.map(|it| it.id).collect();
-            // Discard the interrupted move's copy if the partition has a log. But keep a complete
-            // copy in a directory that was unused during the broker's last run: that run may have
-            // created a new, incomplete log elsewhere.
+            // Discard the interrupted move's copy if the partition has a log. The exception is a
+            // complete copy in a directory that was unused during the broker's previous run,
+            // because that run may have created a new, incomplete log elsewhere.
             let is_superseded = holders.contains(&directory.id)
                 || !(holders.is_empty() || copy.is_complete && directories.was_left_out(directory));
             match (is_superseded, copy.is_complete) {

@@ -96,14 +96,16 @@ fn criticality_of(state: &metadata::Partition, me: BrokerId) -> Criticality {
         true if state.leader == Some(me) || counted_on().all(|id| *id == me) => {
             Criticality::Irreplaceable
         }
-        // After a metadata recovery the ISR is empty, so a sole replica is not listed in it.
+        // A partition's only replica is irreplaceable even if it is not in the ISR, which is empty
+        // after lost cluster metadata has been recovered.
         false if *state.replicas == [me] => Criticality::Irreplaceable,
         false if !state.isr.is_empty() => Criticality::Replaceable,
         _ => Criticality::LeaderCandidate,
     }
 }
 
-/// Whether this broker leads by an unclean election, which accepts the loss of its log.
+/// Whether an unclean election made this broker the leader, which means that losing the log's
+/// records has been accepted.
 fn is_loss_accepted(state: &metadata::Partition, me: BrokerId) -> bool {
     state.recovering && (state.leader == Some(me) || mutants::active(Mutant::KeepAcceptedLoss))
 }
@@ -116,7 +118,8 @@ struct Opening<'a> {
     directory: usize,
     location: Location,
     criticality: Criticality,
-    /// Whether the new log re-replicates a lost one, and had to pass the disk space check.
+    /// Whether the new log replaces a lost log and is re-replicated from the leader, which required
+    /// a disk space check.
     is_copy: bool,
     /// The size of the leader's log, if it was fetched to check that re-replicating it fits on
     /// disk.
@@ -220,7 +223,8 @@ impl Opener<'_> {
         Ok(Opening { request, name, directory, location, criticality, is_copy, leader_bytes })
     }
 
-    /// Whether a new log needs a disk space check, because it replaces one in a lost log directory.
+    /// Whether creating this replica's log needs a disk space check, because it replaces a log that
+    /// was in a lost log directory.
     fn needs_admission(&self, key: ReplicaKey, name: &Name, location: &Location) -> bool {
         let directories = self.directories;
         let was_deferred = || {
@@ -234,8 +238,8 @@ impl Opener<'_> {
             Location::Lost => {
                 directories.are_fewer() || self.copies.is_waiting(key) || was_deferred()
             }
-            // Check the space for a seemingly new replica too: it may be a lost one whose
-            // re-creation was interrupted by a crash or an error.
+            // Also check the disk space for a replica that looks new. It may be a lost replica
+            // whose re-creation was interrupted by a crash or an error.
             Location::New => {
                 self.is_startup && directories.are_fewer() || self.copies.is_waiting(key)
             }
@@ -328,8 +332,9 @@ impl Opener<'_> {
                  broker and restore the files, or delete the records up to the end of the corruption"
             );
         }
-        // Mark the log as being re-replicated before writing its topic id. After a failure in
-        // between, the next attempt discards the log, because it has no id.
+        // Write the marker file that flags the log as being re-replicated before writing its topic
+        // id. If the broker fails between the two writes, the next attempt discards the log,
+        // because it has no topic id.
         if opening.is_copy || was_copy && !reserve::is_repair_copy(&path) {
             reserve::mark_repair_copy(&path).inspect_err(|error| self.report_no_space(error))?;
         }
@@ -342,8 +347,9 @@ impl Opener<'_> {
             directory.high_watermarks().recover(key, &log, checkpointed.high_watermark);
         if let Location::Stray { replaces_blank, .. } = location {
             high_watermark = high_watermark.max(checkpointed.high_watermark);
-            // Protect all restored records from truncation. This replica was empty until now, so
-            // the leader may be empty too, and the restored log's high watermark may be unknown.
+            // The restored log replaces an empty one, so protect all of its records from
+            // truncation. The leader's log may be empty as well, and the restored log's high
+            // watermark may be unknown.
             if *replaces_blank {
                 log.set_hold(Some(log.log_start_offset()))?;
             }
@@ -409,8 +415,9 @@ impl Opener<'_> {
             },
         });
         match opened {
-            // Report a disk problem, not log corruption, if space or resources ran out or a new log
-            // cannot be created. A regular file at the log's path is not a disk problem.
+            // Treat the error as a disk problem rather than log corruption if space or resources
+            // ran out, or if a new log could not be created. The exception is a new log whose path
+            // is occupied by a regular file.
             Err(LogError::Storage(error))
                 if opening.is_new() && !path.is_file()
                     || error.is_out_of_space()
@@ -426,8 +433,8 @@ impl Opener<'_> {
                 if let Some(error) = errors.remove(&opening.directory) {
                     return Err(error.into());
                 }
-                // Delete an empty log left by an earlier failed open. Keeping it like a corrupt log
-                // would add one renamed directory per retry.
+                // Delete an empty log left by an earlier failed attempt to open it. Setting it
+                // aside as corrupt would add one renamed directory per retry.
                 if !self.is_startup && stray::is_blank(&path) {
                     let reason = partition_log::Reason::Interrupted;
                     remove_files(DeletedLog::rename(&path, Uuid::new_v4(), reason)?);

@@ -1,11 +1,12 @@
-//! Which log directory holds each replica, and which one gets the next. Directories are identified
-//! by their index.
+//! Tracks which log directory holds each replica, and chooses the directory for new replicas.
+//! Directories are identified by their index.
 
 use std::collections::{BTreeSet, HashMap};
 
 use metadata::Uuid;
 
-/// Topic id and partition index. Unlike a topic name, they are never reused.
+/// Identifies a replica by topic id and partition index. A topic id, unlike a topic name, is never
+/// reused.
 pub type ReplicaKey = (Uuid, i32);
 
 pub(super) struct Placement {

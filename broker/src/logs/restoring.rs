@@ -1,5 +1,6 @@
-//! Replaces the log of a replica with a stray (a log that is kept but not served). An operator
-//! requests it, and it takes place when this broker applies its own unclean election.
+//! Replaces the log of a replica with a stray (a log that is kept but not served) at an operator's
+//! request. The swap happens when this broker becomes the partition's leader through an unclean
+//! election.
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
@@ -14,14 +15,15 @@ use super::placement::ReplicaKey;
 use super::stray_store::{StrayEntry, StrayError, StrayStore};
 use crate::clock::now_ms;
 
-/// An operator's request to make this broker a partition's leader, to recover records that the
-/// current leader lacks. They come from an unserved log on disk (`stray`), or from this broker's
-/// follower replica, which refused to truncate them. Dropping the value withdraws the request.
+/// An operator's request to make this broker a partition's leader, in order to recover records that
+/// the current leader lacks. The records come from an unserved log on disk (`stray`). If `stray` is
+/// `None`, they come from this broker's follower replica, which refused to truncate them. Dropping
+/// the value withdraws the request.
 pub struct Replacement {
     pub key: ReplicaKey,
     pub stray: Option<StrayId>,
-    /// The highest leader epoch of the log to restore and of the current replica. The unclean
-    /// election must start a higher one.
+    /// The highest leader epoch found in the log to restore or in the current replica. The unclean
+    /// election must start a higher epoch.
     pub log_epoch: i32,
 }
 
@@ -51,8 +53,8 @@ impl Replacements {
         replacement
     }
 
-    /// Takes the restore requests whose unclean election has happened in `image`, and returns the
-    /// set-aside logs to restore.
+    /// Removes the pending restore requests for which `image` shows this broker as the uncleanly
+    /// elected leader. Returns the strays (logs kept but not served) to restore.
     pub fn take_due(&self, image: &ClusterImage) -> Vec<(ReplicaKey, StrayEntry)> {
         let is_elected = |it: &Replacement| {
             let topic = image.topic_by_id(&it.key.0);
@@ -73,8 +75,8 @@ impl Replacements {
             .collect()
     }
 
-    /// Checks that `suffix`, a log tail saved before a truncation, can be put back into `log`: it
-    /// must leave no gap, match the preceding leader epoch, and fit on disk.
+    /// Checks that `suffix`, the records that were saved before a truncation, can be put back into
+    /// `log`. They must leave no offset gap, match the preceding leader epoch, and fit on disk.
     pub fn check_splice(&self, log: &Log, suffix: &StrayEntry) -> Result<(), StrayError> {
         let start_offset = suffix.stray.start_offset;
         let continues = start_offset <= log.log_end_offset()
@@ -85,8 +87,9 @@ impl Replacements {
         self.strays.check_space(log.directory(), suffix.stray.size_bytes)
     }
 
-    /// Prepares to restore the unserved log `entry` in place of `closed`. If `entry` is only a log
-    /// tail, it is written back now. A whole log is swapped in when the replica is reopened.
+    /// Prepares to replace the log `closed` with the unserved log `entry`. If `entry` holds only
+    /// records saved before a truncation, they are written back into `closed` here. A whole log is
+    /// swapped in later, when the replica is reopened.
     pub fn prepare(&self, mut closed: ClosedLog, entry: &StrayEntry) {
         if entry.is_suffix()
             && let Err(error) = self.splice(&mut closed, entry)
@@ -100,8 +103,8 @@ impl Replacements {
         }
     }
 
-    /// Puts a log tail that was saved before a truncation back into the log. Any records that it
-    /// overwrites are first saved in the same way.
+    /// Writes records that were saved before a truncation (`entry`) back into the log. Any records
+    /// that they overwrite are first saved to another unserved log.
     fn splice(&self, closed: &mut ClosedLog, entry: &StrayEntry) -> Result<(), StrayError> {
         let (log, start_offset) = (&mut closed.log, entry.stray.start_offset);
         self.check_splice(log, entry)?;

@@ -1,5 +1,5 @@
-//! The strays in this broker's log directories: logs, or ends of logs, that are kept but not
-//! served.
+//! Manages the strays in this broker's log directories. A stray is a whole log, or the records cut
+//! off by a truncation, that is kept on disk but not served.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -42,8 +42,8 @@ pub enum StrayError {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StrayEntry {
     pub stray: Stray,
-    /// For a log tail saved before a truncation, the leader epoch of the record just before it.
-    /// `None` for a whole log.
+    /// If this entry holds only the records removed by a truncation, the leader epoch of the record
+    /// just before them. `None` for a whole log.
     pub(super) previous_epoch: Option<i32>,
     pub(super) is_held: bool,
     recovery_point: i64,
@@ -85,8 +85,9 @@ impl StrayEntry {
         }
     }
 
-    /// Reads the unserved log (stray) at `path`. Ignores its description file if that names another
-    /// directory, which means that it was renamed by hand or by another version.
+    /// Reads the unserved log (stray) at `path`. Ignores its description file if the directory name
+    /// recorded there is not `name`, which means that the directory was renamed by hand or by
+    /// another release.
     fn read(path: PathBuf, name: &str) -> Option<Self> {
         let PartitionDirectory::Partition { topic, partition } =
             PartitionDirectory::parse(name.strip_suffix("-stray")?.rsplit_once('.')?.0)?
@@ -96,8 +97,8 @@ impl StrayEntry {
         let topic_id = partition_log::topic_id_of(&path).ok().flatten();
         let description = stray::read_description(&path).ok().flatten();
         let description = description.map(|it| serde_json::from_slice::<Self>(&it).ok());
-        // Detect a directory that may hold only a truncated log tail, because that must not be
-        // restored as a whole log.
+        // Check whether the directory may hold only the records removed by a truncation, because
+        // those must not be restored as a whole log.
         let may_be_suffix = description
             .as_ref()
             .is_some_and(|it| it.as_ref().is_none_or(|it| it.previous_epoch.is_some()));
@@ -149,7 +150,7 @@ impl StrayEntry {
         Some(Self { stray, is_held, ..self.clone() })
     }
 
-    /// Whether this is only a log tail that was saved before a truncation, instead of a whole log.
+    /// Whether this entry holds only the records removed by a truncation, instead of a whole log.
     pub fn is_suffix(&self) -> bool {
         self.previous_epoch.is_some()
     }
@@ -171,7 +172,7 @@ impl StrayEntry {
 
 pub struct StrayStore {
     directories: Arc<Directories>,
-    /// The stray logs by id. They are read from disk when first needed.
+    /// The strays (logs kept but not served) by id. They are read from disk when first needed.
     entries: OnceLock<Mutex<BTreeMap<StrayId, StrayEntry>>>,
 }
 
@@ -202,7 +203,8 @@ impl StrayStore {
     fn complete(&self, entry: StrayEntry) -> Stray {
         let Some(completed) = entry.completed() else { return entry.stray };
         let mut entries = self.lock();
-        // Replace the entry only if it did not change while the files were read without the lock.
+        // Store the updated entry only if no other thread changed it while its files were being
+        // read without the lock.
         if entries.get(&entry.stray.id()).is_some_and(|it| it.stray == entry.stray) {
             entries.remove(&entry.stray.id());
             entries.insert(completed.stray.id(), completed.clone());
@@ -266,8 +268,9 @@ impl StrayStore {
             summary,
             checkpointed,
         );
-        // Rename the directory even if this write fails, so that a full disk or a corrupt directory
-        // does not block a new log of the same name.
+        // Only warn if the description file cannot be written. The directory must be renamed
+        // anyway, so that a full disk or a corrupt directory does not block a new log of the same
+        // name.
         if let Err(error) = stray::write_description(path, &entry.description()) {
             tracing::warn!("failed to record why {} becomes a stray: {error}", path.display());
         }
@@ -327,7 +330,7 @@ impl StrayStore {
         self.lock().insert(entry.stray.id(), entry);
     }
 
-    /// Moves a set-aside log to `path`, where it becomes a replica's log again.
+    /// Moves a stray (a log kept but not served) to `path`, where it becomes a replica's log again.
     pub(super) fn restore_as_log(
         &self,
         entry: &StrayEntry,

@@ -28,7 +28,7 @@ pub struct Metrics {
     pub corrupt_ranges_repaired: Counter,
     pub scrubbed_bytes: Counter,
     pub scrub_passes: Counter,
-    /// Segments that the scrubber could not read.
+    /// Segments that the scrubber (the background scan for corrupt batches) could not read.
     pub scrub_errors: Counter,
     listeners: Mutex<BTreeMap<Arc<str>, Arc<Connections>>>,
 }

@@ -52,8 +52,8 @@ const REPLICATION: [MetricFamily; 2] = [
 #[derive(Debug, Default)]
 pub struct Topics {
     hosted: Mutex<BTreeMap<Arc<str>, Arc<Traffic>>>,
-    /// The traffic of topics without a local replica, including removed ones, so that the totals
-    /// never decrease.
+    /// The combined traffic of all topics without a local replica. Removed topics are folded in
+    /// here, so that the totals never decrease.
     other: Traffic,
 }
 

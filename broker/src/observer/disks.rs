@@ -39,7 +39,7 @@ pub(super) fn write(page: &mut Page, replicas: &Replicas) {
     });
 }
 
-/// Writes the counters of the scrubber and of repairs.
+/// Writes the counters of the background corruption scan (scrubber) and of log repairs.
 pub(super) fn write_corruption(page: &mut Page, metrics: &Metrics) {
     for (name, help, counter) in [
         (

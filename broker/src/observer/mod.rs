@@ -25,7 +25,7 @@ use crate::limits::MEASURED_GROUPS;
 
 /// How long a scrape waits for the group coordinators.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);
-/// `/recorder` reports the offsets of this many partitions of a topic.
+/// The maximum number of partitions per topic whose offsets the `/recorder` HTTP endpoint reports.
 const SAMPLED_PARTITIONS: i32 = 32;
 
 /// The broker's implementation of the metrics and health endpoints.
@@ -115,7 +115,8 @@ impl Observed for Observer {
             Some(finalized.as_ref()?.level(it))
         });
         let idle = self.process.write_runtime(page);
-        // One thread pool does the work of Kafka's request handler and network threads.
+        // Report the same idle fraction under both of Kafka's metric names, because one thread pool
+        // does the work of Kafka's request handler threads and network threads.
         for (name, help) in [
             (
                 "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
@@ -193,7 +194,8 @@ impl Observer {
     /// Writes the states and committed offsets of the groups that this broker coordinates.
     fn write_groups(&self, page: &mut Page) {
         let groups = self.broker.groups.clone();
-        // Wait on the scrape's own thread, because the coordinators' threads must not block.
+        // Block the metrics scrape's own thread while the groups are fetched, so that the
+        // coordinators' threads never block.
         let fetching = timeout(GROUPS_TIMEOUT, fetch_groups(groups));
         let Ok(Coordinated { states, members, offsets, left_out }) =
             tokio::runtime::Handle::current().block_on(fetching)
@@ -263,7 +265,8 @@ impl Observer {
             "1 starting, 2 recovery, 3 running, 6 pending controlled shutdown",
             self.state() as u8,
         );
-        // The second spelling is that of Strimzi's JMX exporter rules.
+        // Export these metrics under two names. `brokermetadatametrics` is the spelling that
+        // Strimzi's JMX exporter rules produce.
         for group in ["broker_metadata_metrics", "brokermetadatametrics"] {
             page.gauge(
                 &format!("kafka_server_{group}_last_applied_record_offset"),

@@ -11,7 +11,8 @@ use crate::clock::now_ms;
 use crate::limits::MEASURED_PARTITIONS;
 use crate::replica::Measured;
 
-/// As in Kafka, a transaction is late this long after `transaction.max.timeout.ms`.
+/// As in Kafka, a transaction counts as late once it has been open for `transaction.max.timeout.ms`
+/// plus this margin.
 const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
 
 /// One replica on this broker, with its metadata and its local measurements.
@@ -180,7 +181,8 @@ fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
     each("kafka_log_log_logendoffset", "Next offset of a replica's log", &|it| {
         Some(it.measured?.offsets.log_end_offset)
     });
-    // These metrics use the names of kafka_exporter, so that it is not needed.
+    // These metrics use the same names as kafka_exporter, so that its dashboards work without
+    // running the exporter.
     each("kafka_topic_partition_oldest_offset", "Log start offset of the leader", &|it| {
         it.leads.then_some(it.measured?.offsets.log_start_offset)
     });

@@ -1,10 +1,10 @@
-//! How replicas tell each other about compaction, in fields of a Fetch response that Kafka's
-//! followers do not use.
+//! Carries compaction progress between replicas, in Fetch response fields that Kafka's followers do
+//! not use.
 //!
-//! `SnapshotId.EndOffset` says how far replicas have compacted. The only entry of
-//! `AbortedTransactions`, with producer id -1, has the offset below which the sender has removed
-//! tombstones and markers. A log that was never compacted omits it. Older releases ignore that
-//! entry, and never send it.
+//! `SnapshotId.EndOffset` is the offset up to which the replicas have compacted.
+//! `AbortedTransactions` has a single entry, with producer id -1 and the offset below which the
+//! sender has removed tombstones and transaction markers. That entry is omitted for a log that was
+//! never compacted. Older releases ignore the entry, and never send it.
 
 use kafka::messages::fetch::{AbortedTransaction, PartitionData};
 

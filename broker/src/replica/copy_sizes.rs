@@ -1,5 +1,6 @@
-//! Asks leaders for the sizes of the logs that this broker has lost, so that it copies only those
-//! that fit. One DescribeLogDirs request is in flight for each leader.
+//! Asks leaders for the sizes of the logs that this broker has lost, so that the broker
+//! re-replicates only the logs that fit on its disks. At most one DescribeLogDirs request is in
+//! flight per leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -24,7 +24,8 @@ pub enum ReplicaError {
     UnknownLeaderEpoch,
     #[error("the offset is out of range")]
     OffsetOutOfRange,
-    /// A new leader does not know the log end offsets of its followers yet (KIP-207).
+    /// A new leader's high watermark may still be behind the previous leader's, so it cannot report
+    /// offsets yet (KIP-207).
     #[error("the leader's high watermark has not caught up after a leader election")]
     OffsetNotAvailable,
     #[error("fewer replicas in sync than min.insync.replicas")]
@@ -45,7 +46,8 @@ pub enum ReplicaError {
     /// `NOT_ENOUGH_REPLICAS`, which every client retries.
     #[error("cannot verify that the partition is part of the transaction: {}", .0.name())]
     Unverifiable(ErrorCode),
-    /// The follower has stopped replicating. Only replica fetchers get this error, never clients.
+    /// The follower has stopped replicating to avoid truncating committed records. Only replica
+    /// fetchers get this error, never clients.
     #[error("the follower is halted because its leader lacks committed records")]
     Halted,
     #[error("storage: {0}")]

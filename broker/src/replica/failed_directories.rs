@@ -44,8 +44,9 @@ impl FailureMonitor {
         }
     }
 
-    /// Waits for the metadata thread to close the logs of failed directories. Ends the process
-    /// after `log.dir.failure.timeout.ms`, because only a restart helps if a write hangs.
+    /// Waits for the thread that applies metadata updates to close the logs in failed directories.
+    /// Exits the process after `log.dir.failure.timeout.ms`, because only a restart helps if a
+    /// write hangs.
     async fn await_retirement(&self) {
         let (logs, began) = (self.replicas.logs(), Instant::now());
         let timeout_ms =
@@ -63,8 +64,8 @@ impl FailureMonitor {
 
     async fn confirm(&self) {
         let (logs, me) = (self.replicas.logs(), self.replicas.options().me);
-        // List the lost replicas before catching up with the controller. They are already offline,
-        // so no state report that this broker sends afterwards can mark them online.
+        // List the replicas in failed directories before catching up with the controller. Those
+        // listed are already offline on this broker, so no later state report can mark them online.
         let keys = logs.directories().unconfirmed();
         if self.replicas.states().is_reporting()
             || self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_err()

@@ -1,8 +1,9 @@
 //! Connects fetch sessions (KIP-227) to the replicas that they read. The crate `replica_state`
 //! decides the order of the partitions.
 //!
-//! A session subscribes to each of its partitions, so that a fetch knows which ones changed. A
-//! request without a session uses the same code, with a session that lives as long as the request.
+//! A session subscribes to offset changes of each of its partitions, so that a fetch reads only the
+//! changed ones. A sessionless request uses the same code, with a temporary session that lives as
+//! long as the request.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -131,8 +132,8 @@ impl FetchSession {
         indexes.into_iter().for_each(|index| self.recheck(index));
     }
 
-    /// Checks all partitions again if the ACLs have changed, so that a revocation also reaches the
-    /// idle ones.
+    /// Makes the next fetch check all partitions if the ACLs have changed, so that a revoked
+    /// permission also applies to idle partitions.
     pub fn track_acls(&mut self, acls: &Acls) {
         if !self.acls.as_ref().is_some_and(|it| it.ptr_eq(acls)) {
             self.acls = Some(acls.clone());
@@ -152,7 +153,8 @@ impl FetchSession {
         self.partitions.entry(index)
     }
 
-    /// Looks up an entry's partition again, since it may have been created, deleted or reassigned.
+    /// Looks up the local replica of the session's partition at `index` again, because the
+    /// partition may have been created, deleted or reassigned.
     pub fn rebind(&mut self, index: u32, find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>) {
         let Some(entry) = self.partitions.entry(index) else { return };
         let found = find(&entry.key);
@@ -183,7 +185,8 @@ fn unsubscribe(hosted: &Hosted) {
     }
 }
 
-/// The creator of a session. Session ids can be guessed, so other callers cannot access it.
+/// The creator of a fetch session. Only the creator may use the session, because session ids can be
+/// guessed.
 #[derive(Clone, PartialEq)]
 pub enum Owner {
     Broker(BrokerId),

@@ -37,13 +37,14 @@ use crate::clock::now_ms;
 use crate::control::Images;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
-/// The version that carries topic ids, the broker epoch and `HighWatermark`.
+/// The Fetch version that followers send. It carries topic ids, the broker epoch and
+/// `HighWatermark`.
 pub(super) const FETCH_VERSION: i16 = 18;
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 const WRONG_PEER_LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// Backoff after a storage error. The disk may be full, and until there is space, everything that
-/// is fetched for it is discarded.
+/// The backoff before fetching a partition again after a storage error. If the disk is full,
+/// fetched records would only be discarded until space is freed.
 const STORAGE_ERROR_BACKOFF: Duration = Duration::from_secs(2);
 /// The timeout of a Fetch request, in addition to its `max_wait_ms`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,7 +74,8 @@ enum Change {
 struct Following {
     partition: Arc<Partition>,
     leader_epoch: i32,
-    /// Responses to Fetch requests numbered below this are ignored for this partition.
+    /// The number of the first Fetch request whose response is valid for this partition. Responses
+    /// to earlier requests are ignored.
     since_request: u64,
     /// The number of the first Fetch request that carries the current fetch offset. Records in
     /// earlier responses are dropped, because two pipelined requests may return the same ones.
@@ -83,7 +85,8 @@ struct Following {
     sent_log_start_offset: i64,
     /// Whether the leader's fetch session includes this partition.
     in_session: bool,
-    /// Whether the leader has sent records, and sends no more until it gets the new fetch offset.
+    /// Whether the leader has sent records for this partition, and sends no more until the follower
+    /// reports its new fetch offset.
     is_suspended: bool,
     /// Whether the log is waiting for a sync. Responses for this partition are ignored until a
     /// request reports the position after the sync.
@@ -105,7 +108,8 @@ struct Fetcher {
     forgotten: BTreeSet<ReplicaKey>,
     /// Partitions whose last fetch failed, and when to try again.
     retries: BTreeSet<(Instant, ReplicaKey)>,
-    /// Each future resolves when a partition is synced. The partition is then added to `stale`.
+    /// Pending log syncs. Each future resolves to its partition, whose new fetch offset is then
+    /// sent in the next Fetch request.
     flushes: FuturesUnordered<BoxFuture<'static, ReplicaKey>>,
     /// Partitions that are kept out of the session by the throttle, and when to check it again.
     throttled: ThrottleQueue,
@@ -121,8 +125,9 @@ struct Fetcher {
     in_flight: VecDeque<u64>,
 }
 
-/// The progress of checking that the follower's last batch equals the leader's, which is needed
-/// after a metadata recovery (`partition/fork.rs`).
+/// The progress of comparing the follower's last batch with the leader's copy. The comparison is
+/// needed after lost cluster metadata was recovered, because two leaders may have used the same
+/// leader epoch (`partition/fork.rs`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ForkCheck {
     Due,
@@ -132,8 +137,9 @@ enum ForkCheck {
 }
 
 impl Following {
-    /// If the last batch must be compared with the leader's, returns the offset and leader epoch of
-    /// the last record, to fetch instead of the log end.
+    /// Starts comparing the follower's last batch with the leader's copy, if that is still
+    /// required. Returns the offset and leader epoch of the last record, which the next Fetch
+    /// requests instead of the log end offset.
     fn begin_fork_check(&mut self) -> Option<(i64, i32)> {
         if self.fork_check == ForkCheck::Done {
             return None;
@@ -158,8 +164,9 @@ impl Following {
         }
         let truncated = self.partition.truncate_fork(self.leader_epoch, &fetched)?;
         self.fork_check = if truncated { ForkCheck::Due } else { ForkCheck::Done };
-        // Remove the partition from the session and add it again: a session sends an unchanged high
-        // watermark and log start offset only once, and this response was not applied.
+        // Remove the partition from the fetch session and add it again, so that the leader resends
+        // its high watermark and log start offset. This response was used only to compare batches,
+        // and a session does not repeat unchanged offsets.
         Ok(PartitionOutcome::Delayed { backoff: Duration::ZERO })
     }
 }
@@ -212,7 +219,8 @@ impl Fetcher {
                     match self.fetch_loop(&mut connection).await {
                         Ok(()) => return,
                         Err(error) => {
-                            // Keep backing off from a leader that rejects every fetch.
+                            // Reset the backoff only if a fetch succeeded on this connection, so
+                            // that it keeps growing for a leader that rejects every fetch.
                             if self.has_responded {
                                 pause = RETRY_MIN;
                             }
@@ -241,8 +249,8 @@ impl Fetcher {
         }
     }
 
-    /// Connects to the leader. Applies assignment changes meanwhile, so that their sender never
-    /// waits for a dead broker.
+    /// Connects to the leader. Keeps applying partition assignment changes while connecting, so
+    /// that metadata updates are not blocked by an unreachable leader.
     async fn connect(&mut self) -> Result<PeerConnection, PeerError> {
         let (peer, image) = (self.options.peer.clone(), self.options.images.load());
         let connecting = PeerConnection::connect(&peer, &image, self.leader);
@@ -277,8 +285,8 @@ impl Fetcher {
             }
             let idle = self.in_flight.is_empty();
             let has_updates = !self.stale.is_empty() || !self.forgotten.is_empty();
-            // Do not pipeline behind the request that creates the session: the next one needs its
-            // id.
+            // Do not pipeline a request behind the one that creates the fetch session, because the
+            // second request needs the session id.
             let may_send = idle
                 || has_updates
                     && self.in_flight.len() < REQUESTS_IN_FLIGHT
@@ -436,9 +444,10 @@ impl Fetcher {
             });
         }
         let is_held_back = self.throttled_until.is_some() || !self.flushes.is_empty();
-        // Skip an empty Fetch request if there is no session and partitions await the throttle or
-        // an fsync, because the leader would respond at once. Also skip it if a request is in
-        // flight and no partition has to leave the session.
+        // Skip a Fetch request without partitions in two cases:
+        // - There is no fetch session, and partitions are waiting for the throttle or an fsync. The
+        //   leader would respond at once, causing a busy loop.
+        // - Another request is in flight, and no partition has to be removed from the session.
         let is_useless = self.session_epoch == 0 && is_held_back
             || !self.in_flight.is_empty() && self.forgotten.is_empty();
         if topics.is_empty() && is_useless {
@@ -458,7 +467,8 @@ impl Fetcher {
                 replica_id: self.options.me,
                 replica_epoch: *self.options.broker_epoch.borrow(),
             },
-            // The request that creates a session must not wait: the next one needs the session id.
+            // Do not long-poll in the request that creates the fetch session, because later
+            // requests need the session id from its response.
             max_wait_ms: match self.session_epoch == 0 && !self.session_rejected {
                 true => 0,
                 false => self.options.wait_max_ms,
@@ -488,7 +498,8 @@ impl Fetcher {
         }
         self.has_responded = true;
         self.session_id = response.session_id;
-        // A request without partitions gets no session, even if the cache has a free slot.
+        // A missing session id means that the leader's session cache is full, unless the request
+        // had no partitions: such a request never gets a session.
         self.session_rejected = self.session_id == 0 && !response.responses.is_empty();
         if self.session_id == 0 {
             // Without a session, every request names all partitions.
@@ -551,8 +562,8 @@ enum PartitionOutcome {
     Nothing,
     /// The replica's position has changed, so the next Fetch request must report it.
     Advanced,
-    /// The partition leaves the session, usually because the fetch or the append failed. It is
-    /// fetched again after `backoff` at the earliest.
+    /// The partition is removed from the fetch session, usually because the fetch or the append
+    /// failed. It is fetched again after `backoff` at the earliest.
     Delayed {
         backoff: Duration,
     },
@@ -594,7 +605,8 @@ fn process_partition_data(
             partition.restart_at(leader_epoch, start).map(|()| PartitionOutcome::Advanced)
         }
         code => {
-            // Log only at debug level: usually one broker has not applied a leader change yet.
+            // Log this fetch error only at debug level, because it usually means that one of the
+            // two brokers has not applied a leader change yet.
             tracing::debug!("{}: fetch failed with {}", partition.id, code.name());
             return PartitionOutcome::Delayed { backoff: Duration::ZERO };
         }

@@ -67,7 +67,7 @@ impl Flusher {
         }
     }
 
-    /// The next partition to sync, or `None` if the calling thread must stop.
+    /// Dequeues the next partition to sync. Returns `None` if the calling flush thread must exit.
     fn next(&self) -> Option<Arc<Partition>> {
         let mut queue = self.lock();
         let is_needed = queue.threads <= queue.threads_max.max(1);

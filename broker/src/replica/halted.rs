@@ -1,9 +1,9 @@
-//! Halted followers: they stopped replicating because their leader lacks records that are, or may
-//! be, committed.
+//! Handles halted followers: followers that stopped replicating because their leader lacks records
+//! that are, or may be, committed.
 //!
-//! The fetcher only flags the halt, because the rest takes too long. A background task reports it
-//! or, after an unclean election, copies the records to a separate log that is not served (a
-//! "stray") and truncates the replica.
+//! The replica fetcher only flags the halt, because handling it is slow. A background task then
+//! reports the halt. After an unclean election, the task instead copies the records to a separate
+//! log that is not served (a "stray"), and truncates the replica.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,9 +20,10 @@ use crate::control::Images;
 use crate::logs::{LogManager, StrayError};
 
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
-/// How often followers that refused to truncate (halted) are checked against the metadata.
+/// How often the broker checks whether followers that stopped fetching to avoid a truncation
+/// (halted followers) may resume.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The longest backoff after failing to save the records that a follower must truncate.
+/// The longest backoff after a failure to back up the records that a follower is about to truncate.
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -43,8 +44,8 @@ type Registry = BTreeMap<ReplicaKey, (Arc<Partition>, Option<Halt>)>;
 pub(super) struct Halts {
     registry: Mutex<Registry>,
     added: Notify,
-    /// Held while a follower's records are saved before a truncation, so that an operator's command
-    /// and the background task do not both save them.
+    /// Held while a follower's diverging records are backed up before a truncation, so that an
+    /// operator's command and the background task do not both make the backup.
     copying: Mutex<()>,
 }
 
@@ -58,7 +59,8 @@ impl Halts {
         self.registry.lock().expect("no panic under this lock")
     }
 
-    /// Returns the followers that still refuse to truncate, and stops tracking the others.
+    /// Returns the followers that are still halted (not fetching, to avoid truncating committed
+    /// records). Removes those that have resumed from the registry.
     fn current(&self) -> Vec<Arc<Partition>> {
         let mut registry = self.lock();
         registry.retain(|_, (partition, _)| partition.halt().is_some());
@@ -88,8 +90,8 @@ impl Halts {
         Ok(partition.hold_halted().map_err(StrayError::from)?)
     }
 
-    /// Saves the records that the leader lacks in a separate, unserved log, truncates the follower,
-    /// and lets it fetch again. Blocks.
+    /// Resumes a follower that stopped fetching to avoid a truncation: copies the records that its
+    /// leader lacks to a separate, unserved log, and then truncates. Blocks the calling thread.
     pub(super) fn resume(&self, logs: &LogManager, partition: &Partition) -> Result<(), HaltError> {
         let _copying = self.copying.lock().expect("no panic under this lock");
         let halt = partition.halt().ok_or(HaltError::NotHalted)?;
@@ -104,7 +106,8 @@ impl Halts {
     }
 }
 
-/// Periodically reports or resumes followers that refused to truncate, until the task is dropped.
+/// Periodically reports or resumes the followers that stopped fetching to avoid truncating
+/// committed records. Runs until the task is dropped.
 pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
     let (health, mut backoff) = (replicas.logs().directories().health(), CHECK_INTERVAL);
     loop {
@@ -118,7 +121,8 @@ pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
             backoff = CHECK_INTERVAL;
             continue;
         }
-        // Do not wait out the backoff once a full directory has space again.
+        // Sleep for the backoff, but retry early if a log directory is full and the disk status
+        // changes, because space may have been freed.
         let mut status = health.subscribe();
         tokio::select! {
             () = tokio::time::sleep(backoff) => {}
@@ -128,8 +132,9 @@ pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
     }
 }
 
-/// Handles each follower that refused to truncate: resumes it if the truncation is allowed, as
-/// after an unclean election, and otherwise reports it. Returns false if any of that failed.
+/// Checks each follower that stopped fetching to avoid truncating committed records. Resumes it if
+/// the truncation is allowed, for example after an unclean election, and otherwise reports it.
+/// Returns false if any follower could not be handled.
 fn check_halted(replicas: &Replicas, image: &ClusterImage) -> bool {
     let (halts, options) = (replicas.halts(), replicas.options());
     let by_default =

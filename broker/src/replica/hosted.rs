@@ -10,7 +10,7 @@ use strays::Offline;
 use super::{Partition, ReplicaError, ReplicaKey};
 use crate::logs::OpenError;
 
-/// A replica whose log does not open.
+/// A replica that is offline because its log could not be opened.
 #[derive(Clone, Debug)]
 pub(super) struct OfflineReplica {
     pub(super) key: ReplicaKey,
@@ -22,12 +22,11 @@ pub(super) struct OfflineReplica {
 #[derive(Default)]
 struct Open {
     by_key: HashMap<ReplicaKey, Arc<Partition>>,
-    /// A lazily built list of the same replicas, for the tasks that scan all of them every few
-    /// seconds.
+    /// A lazily built list of all open replicas, for the tasks that scan them every few seconds.
     all: Option<Arc<[Arc<Partition>]>>,
 }
 
-/// The offline replicas, each with the cause that clients are told.
+/// The offline replicas, each with the error message that clients receive for it.
 type OfflineReplicas = BTreeMap<ReplicaKey, (OfflineReplica, String)>;
 
 #[derive(Default)]
@@ -83,7 +82,7 @@ impl Hosted {
         open.by_key.iter().filter(|(_, it)| *it.id.topic == *topic).map(|(key, _)| *key).collect()
     }
 
-    /// The size of an open log, or 0.
+    /// The size in bytes of a replica's log, or 0 if the log is not open.
     pub(super) fn size_bytes(&self, key: ReplicaKey) -> u64 {
         self.get(key).and_then(|it| it.read_log(|log, _| log.size_bytes())).unwrap_or(0)
     }

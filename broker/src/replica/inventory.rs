@@ -1,4 +1,4 @@
-//! Lists all logs of this broker for a metadata recovery.
+//! Lists all logs of this broker. Controllers use the list to rebuild lost cluster metadata.
 
 use std::io;
 
@@ -28,9 +28,10 @@ pub fn inventory(replicas: &Replicas, image: &ClusterImage) -> io::Result<Invent
     Ok(logs)
 }
 
-/// Adds a partition's earlier retention to `logs` if a metadata recovery has shortened it.
-/// `superseded` is the metadata from before the recovery. Covers only partitions that still await
-/// their leader election.
+/// Detects topics whose retention became shorter when lost cluster metadata was recovered, and adds
+/// the longer retention to their entries in `logs`. `superseded` is the metadata from before the
+/// recovery. Only partitions that still await their first leader election after the recovery are
+/// checked.
 pub fn compare_retention(
     replicas: &Replicas,
     image: &ClusterImage,

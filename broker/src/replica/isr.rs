@@ -1,9 +1,9 @@
-//! Proposes ISR changes to the controller: at once when a follower has caught up, and periodically
-//! for followers that lag. One call is in flight at a time, and batches the due changes up to a
-//! limit.
+//! Proposes ISR changes to the controller: immediately when a follower has caught up, and
+//! periodically for followers that lag. The changes are batched, with one controller call in flight
+//! at a time.
 //!
-//! The task also detects that no follower fetches from this broker although the followers are
-//! alive, and then hands its leaderships over to them.
+//! This task also detects that this broker is unreachable: its followers are alive, but none of
+//! them fetches from it. The broker then hands its leaderships over to those followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -25,9 +25,9 @@ use crate::control::{COMMANDS_PER_CALL, Controller, Images, Lease, Requester};
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Extra time, beyond the session timeout and a long poll, before a broker counts as no longer
-/// fetching. A dead broker may have sent its last heartbeat after its last fetch, and its fencing
-/// takes a moment to propagate.
+/// Extra time, beyond the session timeout and one long poll, before a live follower counts as
+/// having stopped fetching. It leaves time for a dead follower to be fenced first: its last
+/// heartbeat may be later than its last fetch, and the fencing takes a moment to propagate.
 const SILENCE_SLACK_MS: i64 = 500;
 
 pub struct IsrOptions {
@@ -54,18 +54,18 @@ type Partitions = BTreeMap<ReplicaKey, Arc<Partition>>;
 /// The pending ISR proposals, and the follower activity that the ISR task tracks between checks.
 #[derive(Default)]
 struct Changes {
-    /// Proposals that await a response. No other change is proposed for their partitions meanwhile,
-    /// because the controller may have committed them.
+    /// The ISR proposals that await the controller's response. No other change is proposed for
+    /// these partitions meanwhile, because the controller may have committed the pending one.
     open: BTreeMap<ReplicaKey, (Arc<Partition>, IsrProposal)>,
     /// Partitions to check again at the next metadata update: a follower has caught up, and may
     /// join the ISR once its broker is active.
     waiting: Partitions,
-    /// The epoch of the active controller, and when this broker first saw it. A new controller
-    /// restarts the sessions of all brokers, so the time without fetches before that does not
-    /// count.
+    /// The epoch of the active controller, first seen at `controller_since_ms`. A follower's time
+    /// without fetches counts only from then, because a new controller restarts all broker session
+    /// timers.
     controller_epoch: ControllerEpoch,
     controller_since_ms: i64,
-    /// Active brokers that have stopped fetching.
+    /// The unfenced brokers that have stopped fetching from this broker.
     silent: BTreeSet<BrokerId>,
     /// The time of each broker's latest fetch, as of the last check for brokers that stopped
     /// fetching.
@@ -119,7 +119,7 @@ impl IsrChanges {
         }
     }
 
-    /// Checks every partition that is not idle.
+    /// Checks every partition for due ISR changes, skipping idle partitions.
     fn check_all(&self, changes: &mut Changes) {
         changes.waiting.clear();
         let all = self.replicas.all();
@@ -170,9 +170,10 @@ impl IsrChanges {
         self.contacts.last_ms(broker).map_or(controller_since_ms, |it| it.max(controller_since_ms))
     }
 
-    /// How long a broker can go without fetching before it would be fenced if it were dead. Assumes
-    /// that all brokers have this broker's session timeout. Unlimited while this broker's own lease
-    /// is not valid, because it then cannot tell whether other brokers are alive.
+    /// The time without fetches after which a dead follower would have been fenced. A follower that
+    /// is still unfenced by then is alive but cannot reach this broker. Assumes that all brokers
+    /// have the same session timeout. Unlimited while this broker's own lease with the controller
+    /// is invalid, because its view of other brokers may then be stale.
     fn silence_max_ms(&self, now_ms: i64) -> i64 {
         match self.lease.session_ms() {
             _ if mutants::active(Mutant::LeadWithoutFollowers) => i64::MAX,
@@ -183,9 +184,9 @@ impl IsrChanges {
         }
     }
 
-    /// Whether an active broker has stopped fetching since the last call. Brokers that replicate
-    /// nothing from this one count too, which is harmless: each partition considers only its own
-    /// replicas.
+    /// Whether an unfenced broker has stopped fetching from this broker since the last call.
+    /// Brokers that follow no partition here also count, which is harmless because each partition's
+    /// ISR check considers only its own replicas.
     fn any_broker_fell_silent(&self, changes: &mut Changes) -> bool {
         let now_ms = monotonic_ms();
         let epoch = self.images.published().epoch;
@@ -205,8 +206,9 @@ impl IsrChanges {
         more
     }
 
-    /// Whether a broker that had stopped fetching has resumed since the last call. It may rejoin
-    /// ISRs, but its incremental fetches omit idle partitions, so they trigger no ISR check there.
+    /// Whether a broker that had stopped fetching has resumed since the last call. The caller must
+    /// then check idle partitions for ISR expansion, because incremental fetches omit them and so
+    /// trigger no check.
     fn any_broker_resumed_fetching(&self, changes: &mut Changes) -> bool {
         let Some(session_ms) = self.lease.session_ms() else { return false };
         let gap_max_ms = session_ms + self.options.fetch_wait_max_ms;
@@ -265,7 +267,8 @@ impl IsrChanges {
                 Err(ControlError::NotController | ControlError::StaleBrokerEpoch { .. }) => {
                     continue;
                 }
-                // This leader's metadata is stale. The next update clears the pending change.
+                // The proposal was based on stale metadata. Do nothing, because the next metadata
+                // update clears the pending ISR change.
                 Err(
                     ControlError::FencedLeaderEpoch { .. }
                     | ControlError::InvalidUpdateVersion { .. }

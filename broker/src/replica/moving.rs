@@ -1,4 +1,5 @@
-//! Moves replicas between the log directories of this broker, one at a time, while they serve.
+//! Moves replicas between the log directories of this broker, one at a time. A replica keeps
+//! serving requests while it is moved.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,10 +16,11 @@ use super::{Partition, ReplicaKey};
 use crate::blocking;
 use crate::logs::{LogManager, MoveError, Relocation};
 
-/// Once a copy pass transfers at most this many bytes, the rest is copied under the partition's
-/// lock.
+/// A log is moved between directories in repeated copy passes. Once a pass transfers at most this
+/// many bytes, the rest is copied under the partition's lock.
 const LAST_PASS_BYTES: u64 = 4 << 20;
-/// The maximum number of copy passes. A move that needs more cannot keep up with the producers.
+/// The maximum number of copy passes when moving a log between directories. A move that needs more
+/// cannot keep up with the producers.
 const PASSES_MAX: usize = 100;
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -122,7 +124,8 @@ impl DirectoryMoves {
                 Ok(()) => tracing::info!("{id} is now in {target}"),
                 Err(error) => tracing::warn!("{id} was not moved to {target}: {error}"),
             }
-            // Recheck the replica's state, because it may have left a full directory.
+            // Recheck whether the replica is read-only, because the move may have taken it out of a
+            // full log directory.
             self.states.changed(job.key);
             self.queue().moves.retain(|_, it| !Arc::ptr_eq(it, &job));
         }
@@ -168,7 +171,8 @@ impl DirectoryMoves {
                 self.check_wanted(job)?;
                 return relocation.switch(|switch| job.partition.relocate(switch));
             }
-            // Sync now, so that the final pass has little to sync.
+            // Sync the source log now, so that the final copy pass, which holds the partition's
+            // lock, has little left to sync.
             job.partition.flush_all().await;
         }
         Err(MoveError::TooSlow)
@@ -194,8 +198,8 @@ impl DirectoryMoves {
         Ok(copied_bytes)
     }
 
-    /// Throttles a move between log directories: sleeps until copying `bytes` since `last_block` is
-    /// within the rate limit.
+    /// Throttles a move between log directories. Sleeps long enough that the `bytes` copied since
+    /// `last_block` stay within the rate limit.
     fn pace(&self, job: &Move, bytes: u64, last_block: Instant) -> Result<(), MoveError> {
         loop {
             self.check_wanted(job)?;

@@ -1,5 +1,5 @@
-//! Decides what a metadata update changes in the replicas of this broker, and in which order. It is
-//! a pure function; `replicas` executes the steps.
+//! Computes the ordered steps by which a metadata update changes this broker's replicas. This is a
+//! pure function; the `replicas` module executes the steps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ pub(super) struct Local<'a> {
     pub(super) is_open: &'a dyn Fn(ReplicaKey) -> bool,
     /// The open replicas of every topic with this name.
     pub(super) open_of_topic: &'a dyn Fn(&str) -> Vec<ReplicaKey>,
-    /// Whether the leader has reported its log size, which a lost replica needs to be
-    /// re-replicated.
+    /// Whether the size of the leader's log is known for a replica. A lost log is re-replicated
+    /// only after that size is checked against the free disk space.
     pub(super) has_copy_size: &'a dyn Fn(ReplicaKey) -> bool,
 }
 
@@ -40,8 +40,8 @@ pub(super) enum Step<'a> {
     RemoveOffline(Vec<(ReplicaKey, TopicPartition)>),
     ConfigureThrottles,
     ConfigureBroker,
-    /// Closes replicas and disposes of their logs. It precedes `Open`, because a new log may need
-    /// the directory name of an old one, or its records under another name.
+    /// Closes replicas and disposes of their logs. This step runs before `Open`, because a new log
+    /// may need an old log's directory name, or may take over its records under a new topic name.
     Remove(Vec<ReplicaKey>),
     Open(Vec<Assigned<'a>>),
     /// Applies topic configurations, but does not lower `min.insync.replicas` yet. It runs before
@@ -49,8 +49,9 @@ pub(super) enum Step<'a> {
     ConfigureTopics(Topics),
     /// Makes each replica a leader or follower, except those whose log did not open.
     ApplyRoles(Vec<Assigned<'a>>),
-    /// Applies a lower `min.insync.replicas`. It runs after the role changes, because this broker
-    /// may no longer be the leader.
+    /// Applies a lowered `min.insync.replicas`. This step runs after the role changes, so that a
+    /// broker that loses leadership in the same update never commits records under the lower
+    /// minimum.
     LowerMinIsr,
     AssignFetchers,
     DeleteProvenStrays,
@@ -126,8 +127,8 @@ pub(super) fn plan<'a>(
     partitions.dedup();
     let (mut roles, mut wanted, mut moved_away) = (Vec::new(), Vec::new(), Vec::new());
     for (key, state) in visible(image, &partitions) {
-        // A metadata recovery may give a topic id another name. Its replicas are then removed under
-        // the old name, and opened under the new one.
+        // Treat a replica that is removed in this update as not open, so that it is opened again.
+        // That happens when a recovery of lost metadata gives an existing topic id a new name.
         match (state.replicas.contains(&me), is_open(key) && !deleted.contains(&key)) {
             (true, true) => roles.push((key, state)),
             (true, false) => wanted.push((key, state)),

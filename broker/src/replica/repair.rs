@@ -1,8 +1,8 @@
-//! Repairs corrupt ranges with copies from other replicas, one replica at a time.
+//! Repairs corrupt ranges of a log with intact copies from other replicas, one partition at a time.
 //!
-//! A replica stays in the ISR and keeps its role meanwhile, and nothing intact is removed. So the
-//! records survive as long as each of them is intact on some replica, wherever the others are
-//! corrupt.
+//! During the repair, the replica stays in the ISR and keeps its role, and no intact record is
+//! removed. So all records survive as long as each is intact on at least one replica, even if every
+//! replica has some corruption.
 
 mod sources;
 
@@ -39,7 +39,7 @@ pub struct Repairer {
     pub metrics: Arc<Metrics>,
 }
 
-/// The progress of a replica that needs a repair.
+/// The retry state of a replica whose corrupt log is being repaired.
 #[derive(Clone)]
 struct Attempts {
     rounds: u32,
@@ -161,7 +161,8 @@ impl Repairer {
         }
     }
 
-    /// Repairs one corrupt range from another replica. Returns false if the log no longer has it.
+    /// Repairs one corrupt range from another replica. Returns false if the range no longer exists
+    /// in the log.
     async fn repair_range(
         &self,
         partition: &Partition,
@@ -172,8 +173,8 @@ impl Repairer {
         let needed = |log: &Log, _| log.has_range(range).then(|| log.needed_offsets(range));
         let Some(needed) = partition.read_log(needed).flatten() else { return Ok(false) };
         let mut failure = Failure { reasons: Vec::new(), is_final: true };
-        // Keep batches that cover only part of the corrupt range as a last resort, because each
-        // partial repair costs a segment rewrite.
+        // Holds batches that cover only part of the corrupt range. They are used as a last resort,
+        // because each partial repair costs a segment rewrite.
         let mut partial = None;
         for broker in candidates(&image, partition, self.peer.me) {
             match sources.read(&image, broker, key, needed.clone()).await {
@@ -196,8 +197,9 @@ impl Repairer {
                     if !error.is_final() || broker == self.peer.me || partial.is_some() {
                         continue;
                     }
-                    // The other broker's log is corrupt here too, so read the batches after its
-                    // corruption. They may suffice if this replica has compacted the rest away.
+                    // The source broker cannot supply the start of the range either, so read its
+                    // batches after the corruption. Those may suffice if this replica has already
+                    // compacted the earlier records away.
                     let later = sources.read_after_corruption(&image, broker, key, needed.clone());
                     partial = later.await.and_then(|copy| recognize(&copy));
                 }
@@ -260,8 +262,8 @@ impl Failure {
     }
 }
 
-/// The brokers to ask for intact batches, the most promising first. This broker comes last, because
-/// a log that it has set aside may have them.
+/// The brokers to ask for intact batches, with unfenced and in-sync brokers first. This broker
+/// itself is listed last, because one of its unserved logs (strays) may have the batches.
 fn candidates(image: &ClusterImage, partition: &Partition, me: BrokerId) -> Vec<BrokerId> {
     let Some(state) = image.partitions.get(&partition.id) else { return vec![me] };
     let mut replicas = state.replicas.to_vec();

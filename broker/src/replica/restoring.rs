@@ -1,5 +1,6 @@
-//! Operator commands on strays (logs that are kept but not served) and halted followers: list,
-//! delete, adopt, resume and restore. All functions here block.
+//! Operator commands that list, delete, adopt and restore strays (logs that are kept but not
+//! served), and that resume halted followers (stopped to avoid truncating committed records). All
+//! functions here block.
 
 use std::sync::Arc;
 
@@ -64,15 +65,16 @@ impl StrayCommands<'_> {
         Ok(self.0.logs().strays().adopt(id, topic, topic_id)?)
     }
 
-    /// Resumes a follower that refused to truncate. Its extra records are kept in an unserved log.
+    /// Resumes a follower that stopped fetching to avoid a truncation. The records that its leader
+    /// lacks are first copied to a separate, unserved log.
     pub fn resume(&self, key: ReplicaKey) -> Result<(), StrayCommandError> {
         let partition = self.0.hosted(key).ok_or(HaltError::NotHalted)?;
         Ok(self.0.halts().resume(self.0.logs(), &partition)?)
     }
 
     /// Validates and registers a request to make `stray` (an unserved log) the partition's log at
-    /// the next unclean election. Without `stray`, it uses the local follower that refused to
-    /// truncate.
+    /// the next unclean election. If `stray` is `None`, the election uses the log of the local
+    /// follower, which stopped fetching to avoid a truncation.
     pub fn stage_replacement(
         &self,
         key: ReplicaKey,

@@ -1,5 +1,5 @@
-//! Reads all logs slowly in the background, to find a corrupt batch while its other copies are
-//! still intact. `repair` replaces what it finds.
+//! The scrubber, which slowly reads all logs in the background to find corrupt batches while other
+//! replicas still have intact copies. The `repair` module then replaces the corrupt batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,15 @@ use crate::blocking;
 use crate::control::Images;
 use crate::metrics::Metrics;
 
-/// How much is read between two pauses.
+/// The number of bytes that the background corruption scan reads between two pauses.
 const STEP_BYTES: usize = 1 << 20;
-/// The minimum that a read counts toward the rate limit, to cover opening a small segment.
+/// Each read counts as at least this many bytes toward the scan's rate limit, to account for the
+/// cost of opening a small segment.
 const STEP_BYTES_MIN: usize = 16 << 10;
-/// The first pass waits this long at most, so that it does not slow down a broker's catch-up.
+/// The longest delay before the first corruption scan after startup. The delay keeps the scan from
+/// slowing down a restarted broker's replication.
 const START_DELAY_MAX: Duration = Duration::from_secs(600);
-/// How often an idle scrubber looks for changed settings.
+/// How often the background corruption scan checks for changed settings while it is idle.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct Scrubber {
@@ -74,8 +76,8 @@ impl Scrubber {
 
     async fn pass(&self, options: &mut Options) {
         let mut partitions = self.replicas.all().to_vec();
-        // Start anywhere, so that a broker that restarts more often than a pass takes covers all
-        // logs over time.
+        // Start the scan at a random partition, so that all logs are eventually covered even if the
+        // broker keeps restarting before a scan completes.
         let first = rand::random_range(0..partitions.len().max(1));
         partitions.rotate_left(first);
         for partition in partitions {

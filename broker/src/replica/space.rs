@@ -28,11 +28,12 @@ impl ClusterView {
     /// Decides whether a partly re-replicated log may be deleted to free space. Returns an offset
     /// that its log end offset must stay below, or `None` if the log must be kept.
     ///
-    /// That a replica is outside the ISR is not enough, because its leader may be about to add it.
-    /// One of two facts rules that out:
-    /// - The log ends below the leader's high watermark, which waits for joining replicas.
-    /// - The replica is read-only, so the controller rejects it. It is reported as offline next,
-    ///   which makes the leader forget its position.
+    /// It is not enough that the replica is outside the ISR, because the leader may be about to add
+    /// it. Either of these conditions rules that out:
+    /// - The log ends below the leader's high watermark. The high watermark never passes a replica
+    ///   that is joining the ISR.
+    /// - The replica is marked read-only, so the controller does not admit it to the ISR. The
+    ///   broker then reports it as offline, which makes the leader discard its fetch position.
     pub(super) fn drop_limit(&self, me: BrokerId, partition: &Partition) -> Option<i64> {
         let state = self.image.partitions.get(&partition.id)?;
         let is_dispensable = state.leader.is_some_and(|leader| leader != me)
@@ -59,8 +60,8 @@ impl SpaceMonitor {
         self.replicas.logs().health()
     }
 
-    /// Allocates each directory's reserved space, which reveals full ones. Call it after log
-    /// recovery.
+    /// Allocates the reserved disk space of each log directory, which also detects directories that
+    /// are already full. Call it after log recovery.
     pub async fn start(&self) {
         for directory in 0..self.replicas.logs().directories().len() {
             if self.health().has_space(directory) {

@@ -1,8 +1,9 @@
-//! Keeps the replica states in the metadata equal to those on this broker, so that the controller
-//! elects no offline replica, and takes those in a full log directory out of the ISR.
+//! Reports the state of each local replica (online, read-only or offline) to the controller
+//! whenever it differs from the metadata. The controller uses the states to avoid electing offline
+//! replicas, and to remove replicas in a full log directory from the ISR.
 //!
-//! Only replicas with a recent event are compared. All are compared when a directory fills up or
-//! has space again, and when the feature level is raised.
+//! Normally only replicas with a recent change are compared with the metadata. All replicas are
+//! compared when a directory fills up or has space again, and when the feature level is raised.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +24,8 @@ use crate::logs::{DiskStatus, LogManager};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// How often a state is sent again that the controller has rejected for an unexpected reason.
+/// The interval for resending a replica state report that the controller has rejected for an
+/// unexpected reason.
 const REJECTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Tracks whether each local replica is online, read-only or offline, and which of them may need to
@@ -67,13 +69,15 @@ impl LocalStates {
         Some(if is_full { ReplicaState::ReadOnly } else { ReplicaState::Online })
     }
 
-    /// Queues a replica whose state may have changed.
+    /// Queues a replica whose state (online, read-only or offline) may have changed and need
+    /// reporting to the controller.
     pub(super) fn changed(&self, key: ReplicaKey) {
         self.lock().insert(key);
         self.has_changed.notify_one();
     }
 
-    /// Queues the replicas whose state differs from the one in the published image.
+    /// Queues a report to the controller for each replica whose local state (online, read-only or
+    /// offline) differs from its state in `published`.
     pub(super) fn compare(&self, published: Vec<(ReplicaKey, ReplicaState)>) {
         let full = self.logs.health().full();
         for (key, state) in published {
@@ -84,12 +88,14 @@ impl LocalStates {
     }
 }
 
-/// A replica state (online, read-only or offline) to report, because the metadata has another.
+/// A replica's local state (online, read-only or offline), which must be reported to the controller
+/// because the metadata shows a different state.
 #[derive(Debug, PartialEq, Eq)]
 struct Correction {
     key: ReplicaKey,
-    /// The leader epoch in which the replica state was observed. The controller rejects the report
-    /// after a later election, which may have allowed a lost log to be replaced.
+    /// The leader epoch in which the replica state was observed. The controller rejects a report
+    /// from an older epoch, because an election since then may have allowed a lost log to be
+    /// replaced.
     leader_epoch: i32,
     state: ReplicaState,
 }
@@ -117,7 +123,8 @@ pub struct StateReporter {
     states: Arc<LocalStates>,
     membership: Membership,
     health: watch::Receiver<DiskStatus>,
-    /// The replicas to compare with the metadata.
+    /// The replicas whose local state (online, read-only or offline) has yet to be compared with
+    /// the metadata.
     due: BTreeSet<ReplicaKey>,
     rejected: BTreeSet<ReplicaKey>,
 }
@@ -219,7 +226,8 @@ impl StateReporter {
         let mut is_complete = true;
         for (Correction { key, .. }, outcome) in corrections.into_iter().zip(outcomes) {
             match outcome {
-                // Nothing to do: the resulting metadata update makes this task recheck the replica.
+                // The controller accepted the replica state. The resulting metadata update makes
+                // this task compare the replica again.
                 Ok(_) => {}
                 Err(
                     ControlError::NotController
@@ -229,8 +237,8 @@ impl StateReporter {
                     self.due.insert(key);
                     is_complete = false;
                 }
-                // Retry later. Usually the replica was removed, as the next metadata update will
-                // show.
+                // Resend the rejected replica state later. Usually the replica was removed from
+                // this broker, as the next metadata update will show.
                 Err(error) => {
                     tracing::debug!("the state of replica {key:?} was rejected: {error}");
                     self.rejected.insert(key);

@@ -21,7 +21,7 @@ use crate::peer::PeerOptions;
 const ID: Uuid = Uuid::from_u128(7);
 
 thread_local! {
-    /// The free space of every disk, each of which has 10,000 bytes.
+    /// The free bytes that every simulated disk reports. Each disk's total size is 10,000 bytes.
     static FREE_BYTES: Cell<u64> = const { Cell::new(9_000) };
 }
 
@@ -30,7 +30,8 @@ const HOST: Host = Host {
     ..Host::REAL
 };
 
-/// The replicas of broker 1. Dropping the value simulates a process kill.
+/// The replica manager of the broker under test (broker 1). Dropping the value simulates a process
+/// kill.
 struct Broker {
     replicas: Replicas,
     image: ClusterImage,
@@ -99,7 +100,7 @@ impl Broker {
         self.image = image;
     }
 
-    /// A follower with ten committed records in epoch 0.
+    /// Starts the test broker as a follower with ten committed records in leader epoch 0.
     async fn filled(root: &Path, log_dirs: &[u128]) -> Self {
         let mut broker = Self::start(root, log_dirs, ClusterImage::default()).await;
         broker.decide(orders(0)).await;
@@ -168,12 +169,14 @@ fn state(replicas: &[i32], leader_epoch: i32) -> metadata::Partition {
     metadata::Partition { leader_epoch, ..partition("orders", 0, replicas) }
 }
 
-/// Broker 2 leads, and broker 1 is in the ISR.
+/// Builds a metadata image in which broker 2 leads the `orders` partition, and broker 1 is in the
+/// ISR.
 fn orders(leader_epoch: i32) -> ClusterImage {
     image(ID, state(&[2, 1], leader_epoch))
 }
 
-/// Broker 2 leads, and broker 1 is outside the ISR.
+/// Builds a metadata image in which broker 2 leads the `orders` partition, and broker 1 is outside
+/// the ISR.
 fn out_of_sync(leader_epoch: i32) -> ClusterImage {
     image(ID, metadata::Partition { isr: [2][..].into(), ..state(&[2, 1], leader_epoch) })
 }
@@ -501,7 +504,8 @@ async fn the_replica_of_a_failed_directory_is_copied_once_the_controller_has_it_
     let mut broker = Broker::filled(root.path(), &[1, 2]).await;
     broker.replicas.logs().health().set_per_directory(true);
     broker.replicas.disks().fail_at(&root.path().join("1/orders-0"), &"I/O error");
-    // This image may be outdated, so the replica stays offline until the controller confirms it.
+    // This metadata image may be outdated, so the replica must not be re-replicated until the
+    // controller has marked it as offline.
     broker.decide(out_of_sync(1)).await;
     broker.receive_size(1_000).await;
     assert!(broker.replicas.offline()[0].error.contains("has failed"));

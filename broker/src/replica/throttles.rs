@@ -2,8 +2,8 @@
 //! ISR.
 //!
 //! Unlike in Kafka, replicas in the ISR do not use up the rate, so producers cannot starve a
-//! reassignment. While self-healing is enabled, a follower throttles all replicas that are being
-//! added to it.
+//! reassignment. While self-healing (automatic reassignment by the controller) is enabled, a broker
+//! also throttles every replica that a reassignment is adding to it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use security::{Limit, TokenBuckets};
 use super::ReplicaKey;
 use crate::clock::monotonic_ms;
 
-/// One read may transfer as many bytes as the rate allows in this time, or one batch if that is
-/// larger.
+/// The burst size of the replication throttle, as a duration. One read may transfer the bytes that
+/// the rate allows in this time, or one batch if that is larger.
 const BURST: Duration = Duration::from_millis(100);
 /// The longest wait before the throttle is checked again, so that a new rate takes effect soon.
 const DELAY_MAX: Duration = Duration::from_millis(500);
@@ -65,8 +65,9 @@ impl Throttles {
         self.is_healing_enabled.load(Relaxed)
     }
 
-    /// Whether these metadata records may change the self-healing throttle, by starting the first
-    /// reassignment to this broker or completing the last one.
+    /// Whether `records` may require the throttles to be reconfigured. With self-healing (automatic
+    /// reassignment) enabled, the follower throttle turns on with the first reassignment to this
+    /// broker, and off when the last one completes.
     pub(super) fn depends_on(&self, records: &[Record], me: BrokerId) -> bool {
         let adds =
             |it: &Record| matches!(it, Record::Partition(it) if it.adding_replicas.contains(&me));

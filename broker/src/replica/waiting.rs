@@ -12,7 +12,8 @@ use super::ReplicaError;
 /// failed.
 #[derive(Debug)]
 pub struct Completion {
-    /// The number of partitions that the request still waits for, plus one while it is appending.
+    /// The number of partitions that the produce request still waits for, plus one until all of its
+    /// appends have been started.
     open: AtomicUsize,
     outcomes: Mutex<Vec<Option<Result<(), ReplicaError>>>>,
     done: Notify,
@@ -35,8 +36,9 @@ impl Completion {
         self.open.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Records the result of the partition at index `slot`. Call it once for each expected
-    /// partition, and once with `None` after the last call of [`Completion::expect`].
+    /// Records the result of the partition at index `slot`. Call it once for each partition counted
+    /// by [`Completion::expect`]. Also call it once with `None` after the last `expect`, to signal
+    /// that no more partitions will be added.
     pub fn settle(&self, slot: Option<usize>, outcome: Result<(), ReplicaError>) {
         if let Some(slot) = slot {
             self.outcomes.lock().expect("no panic under this lock")[slot] = Some(outcome);

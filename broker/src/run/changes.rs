@@ -5,12 +5,13 @@ use recorder::{Event, LeaderState, Position, record};
 
 use crate::broker::Broker;
 
-/// The maximum number of partitions that get their own events in one update. With up to four events
-/// each, they fit into the recorder's ring.
+/// The maximum number of partitions per metadata update that get their own flight recorder events.
+/// With up to four events each, this many fit into the recorder's ring buffer.
 const PARTITIONS_MAX: usize = 256;
 
-/// Records the leader and ISR changes of a metadata update, before it is applied. Returns the event
-/// to record afterwards, unless the update changes no partition.
+/// Writes the leader and ISR changes of a metadata update to the flight recorder, before the update
+/// is applied. Returns the event to write after applying it, or `None` if the update changes no
+/// partition.
 pub(super) fn trace(
     broker: &Broker,
     known: &ClusterImage,
@@ -33,8 +34,8 @@ pub(super) fn trace(
     (partitions > 0).then_some(Event::MetadataApplied { position, partitions, leading, omitted })
 }
 
-/// Records one partition's leader or ISR change. Skips partitions that never had a record, so that
-/// many idle ones do not displace those in use.
+/// Writes one partition's leader or ISR change to the flight recorder. Skips partitions whose log
+/// has always been empty, so that many unused partitions do not crowd out the active ones.
 fn trace_partition(
     broker: &Broker,
     known: &ClusterImage,

@@ -1,4 +1,4 @@
-//! Logs the settings that have no effect because of the dynamic configuration, each once.
+//! Warns, once each, about settings that have no effect because of the dynamic configuration.
 
 use std::collections::BTreeSet;
 

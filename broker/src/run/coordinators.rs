@@ -16,8 +16,9 @@ pub(super) async fn run(
     mut changes: mpsc::UnboundedReceiver<LeadershipChange>,
 ) {
     let mut images = broker.membership.images.changes();
-    // Defer loading `__transaction_state`, which may be inherited from Kafka, until the feature
-    // level enables transactions. Once loaded, the coordinator would write markers.
+    // Defer loading `__transaction_state` partitions until the feature level enables transactions.
+    // The topic may have been inherited from Apache Kafka, and a loaded coordinator would start
+    // writing transaction markers.
     let mut deferred = BTreeMap::new();
     loop {
         tokio::select! {

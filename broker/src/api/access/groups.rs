@@ -64,8 +64,8 @@ impl Access for FindCoordinatorRequest {
                 ..Default::default()
             }
         });
-        // Skip the handler if every key is denied, because the handler would create an internal
-        // topic.
+        // Skip the handler if every coordinator key is denied, because the handler would
+        // auto-create the coordinator's internal topic for an unauthorized client.
         if self.coordinator_keys.is_empty() {
             return Err(FindCoordinatorResponse { coordinators, ..Default::default() });
         }

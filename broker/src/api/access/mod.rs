@@ -1,10 +1,11 @@
 //! The authorization rule of every request type. A type without an [`Access`] implementation cannot
 //! be routed.
 //!
-//! A rule removes what is denied from the request, so a handler sees only the permitted part and
-//! cannot reveal whether the rest exists. It then amends the response: it adds the denials, filters
-//! lists and fills in authorized operations, under the ACLs at that time. Rules do not run without
-//! an authorizer, or for other brokers.
+//! A rule removes the denied items from the request, so a handler sees only the permitted items and
+//! cannot reveal whether the denied resources exist. After the handler has run, the rule amends the
+//! response, using the ACLs current at that time: it adds the authorization errors, filters lists
+//! and fills in authorized operations. Rules do not run without an authorizer, or for requests from
+//! other brokers.
 
 mod cluster;
 mod configs;
@@ -36,7 +37,8 @@ fn amend<M>(amendment: impl FnOnce(&mut M, &Gate) + Send + 'static) -> Verdict<M
     Ok(Some(Box::new(amendment)))
 }
 
-/// Adds denials to a list in the response.
+/// Appends the error entries of the `denied` items to the response field that `list` selects, once
+/// the handler has run.
 fn append<M: 'static, T: Send + 'static>(
     denied: Vec<T>,
     list: fn(&mut M) -> &mut Vec<T>,
@@ -53,7 +55,8 @@ fn require<M>(check: Result<(), ErrorCode>, denial: impl FnOnce(ErrorCode) -> M)
     check.map(|()| None).map_err(denial)
 }
 
-/// Allows or denies a request that waits for a rebalance, both before and after the wait.
+/// Requires Read on the group for a request that may wait for a rebalance. The permission is
+/// checked again after the wait, because it may have been revoked.
 fn require_membership<M>(
     gate: &Gate,
     group_id: &Str,
@@ -68,7 +71,8 @@ fn require_membership<M>(
     })
 }
 
-/// Removes the items that fail the check, and returns their denials.
+/// Removes the request items that fail the authorization check, and returns an error entry for
+/// each.
 fn remove_denied<T, D>(
     items: &mut Vec<T>,
     check: impl Fn(&T) -> Result<(), ErrorCode>,
@@ -141,8 +145,9 @@ impl Gate {
         self.check(operation.on(ResourceType::Topic, name))
     }
 
-    /// Checks a topic given by name or id. An unknown id fails here. Otherwise the handler might
-    /// find it in a newer metadata image, and serve the topic unchecked.
+    /// Authorizes an operation on a topic given by name or id. An unknown id is rejected, because
+    /// the handler might otherwise find it in a newer metadata image and serve the topic without
+    /// authorization.
     pub(super) fn topic_or_id(
         &self,
         operation: Operation,

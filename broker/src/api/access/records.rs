@@ -14,8 +14,8 @@ impl Access for ProduceRequest {
             &mut self.topic_data,
             |topic| transaction.and_then(|()| gate.topic_or_id(Write, &topic.name, topic.topic_id)),
             |topic, error| {
-                // Remember the rejected batches, because clients resend them after
-                // UNKNOWN_TOPIC_ID.
+                // Remember the rejected batches, so that later batches cannot overtake them.
+                // Clients resend a batch that failed with UNKNOWN_TOPIC_ID.
                 topic_rejected(&gate.context, topic, error);
                 produce::TopicProduceResponse {
                     name: topic.name.clone(),
@@ -39,8 +39,9 @@ impl Access for ProduceRequest {
 }
 
 impl Access for FetchRequest {
-    /// A fetch session serves partitions that the request does not name, and a long poll may
-    /// outlast an ACL. So the handler authorizes each partition when it reads it.
+    /// Does nothing, because the Fetch handler authorizes each partition when it reads it. A fetch
+    /// session serves partitions that the request does not name, and an ACL may be revoked during a
+    /// long poll.
     fn authorize(&mut self, _: &Gate) -> Verdict<FetchResponse> {
         Ok(None)
     }

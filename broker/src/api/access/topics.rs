@@ -21,7 +21,8 @@ impl Access for MetadataRequest {
             && (gate.context.version < 4 || self.allow_auto_topic_creation);
         let mut none = Vec::new();
         let topics = self.topics.as_mut().unwrap_or(&mut none);
-        // The id takes precedence, so clear the name before the handler sees it.
+        // A topic id takes precedence over a topic name, so clear the name of each entry that has
+        // an id.
         topics.iter_mut().filter(|it| !it.topic_id.is_nil()).for_each(|it| it.name = None);
         let check = |topic: &MetadataRequestTopic| {
             gate.topic_or_id(Describe, topic.name.as_deref().unwrap_or_default(), topic.topic_id)?;
@@ -61,8 +62,8 @@ impl Access for MetadataRequest {
 }
 
 impl Access for DescribeTopicPartitionsRequest {
-    /// When it lists all topics, the handler itself skips the unauthorized ones, so that the
-    /// pagination cursor never names one.
+    /// Authorizes the requested topics. For a request for all topics, the handler skips the
+    /// unauthorized topics instead, so that the pagination cursor never reveals their names.
     fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeTopicPartitionsResponse> {
         let mut topics = remove_denied(
             &mut self.topics,

@@ -9,7 +9,7 @@ use crate::blocking;
 use crate::broker::Broker;
 use crate::replica::{compaction_fields, read_copy};
 
-/// Serves a Fetch request of a broker that is repairing its log. It names a single partition.
+/// Serves a single-partition Fetch request from a broker that is repairing its corrupt log.
 pub(super) async fn read(broker: &Broker, request: &FetchRequest) -> FetchResponse {
     let [topic] = &request.topics[..] else { return error_response(ErrorCode::InvalidRequest) };
     let [wanted] = &topic.partitions[..] else { return error_response(ErrorCode::InvalidRequest) };

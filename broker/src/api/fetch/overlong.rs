@@ -1,5 +1,5 @@
-//! Topics whose names are too long to exist. They stay out of the fetch session, which would hash
-//! and authorize the name once for each partition.
+//! Rejects topics in a Fetch request whose names exceed the maximum topic name length. They are
+//! kept out of the fetch session, which would hash and authorize the long name once per partition.
 
 use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchRequest, FetchableTopicResponse, PartitionData};

@@ -1,4 +1,5 @@
-//! Executes a planned read: the batches, and the aborted transactions among them.
+//! Reads the record batches of a fetch from the log, together with the aborted transactions in that
+//! range.
 
 use bytes::Bytes;
 use kafka::messages::fetch::AbortedTransaction;

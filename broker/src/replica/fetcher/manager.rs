@@ -11,14 +11,14 @@ use tokio::sync::mpsc;
 use super::{Change, Fetcher, FetcherOptions, Halts, Partition, ReplicaKey, Throttles};
 use crate::limits::FETCHER_QUEUE;
 
-/// The leader that a replica follows from now on.
+/// Assigns a follower replica to the leader that it must fetch from.
 pub struct Assignment {
     pub partition: Arc<Partition>,
     /// The leader and its epoch, or `None` if the replica stops fetching.
     pub leader: Option<(BrokerId, i32)>,
 }
 
-/// The leader, and the number of one of its fetchers.
+/// Identifies a replica fetcher by the leader's broker id and the fetcher's index for that leader.
 type FetcherId = (BrokerId, u32);
 
 /// All fetchers of this broker.
@@ -44,7 +44,7 @@ impl Fetchers {
     }
 
     /// Applies `num.replica.fetchers`. A partition moves to another fetcher only at its next leader
-    /// epoch change, so that late responses to the old fetcher are rejected.
+    /// epoch change, because the epoch check is what rejects late responses to the old fetcher.
     pub(in crate::replica) fn configure(&self, settings: &DynamicSettings) {
         self.per_leader.store(
             settings.get(setting!("num.replica.fetchers")).unsigned_abs(),
@@ -52,8 +52,8 @@ impl Fetchers {
         );
     }
 
-    /// Sends the changed assignments to the fetchers, in one message for each fetcher: a broker
-    /// failure may change 100,000 partitions.
+    /// Sends the changed assignments to the fetchers. They are batched into one message per
+    /// fetcher, because a broker failure may change 100,000 partitions.
     pub async fn assign(&self, assignments: Vec<Assignment>) {
         let per_leader = self.per_leader.load(Ordering::Relaxed);
         let mut changes: BTreeMap<FetcherId, Vec<Change>> = BTreeMap::new();

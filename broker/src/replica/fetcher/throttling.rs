@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::{Fetcher, FetcherOptions, Following, ReplicaKey, Throttles};
 
-/// Throttled partitions take turns to fetch. This is the delay before the next one's turn if the
-/// current one has nothing to fetch.
+/// Throttled partitions are fetched in round-robin order. This is the delay before the next
+/// partition is admitted if the current one has nothing to fetch.
 const TURN_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn is_throttled(

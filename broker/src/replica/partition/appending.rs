@@ -1,6 +1,7 @@
 //! Appends on the leader: batches from producers and coordinators, and transaction markers.
 //!
-//! `wait` names a slot of a [`Completion`], which is settled when the batch may be acknowledged.
+//! The `wait` parameter of the append methods is a [`Completion`] and a slot in it. That slot
+//! receives the result once the batch may be acknowledged.
 
 use std::sync::Arc;
 
@@ -29,7 +30,8 @@ pub enum Acknowledge {
 }
 
 impl Partition {
-    /// The configuration to validate a batch against, if this replica accepts appends.
+    /// Returns the log configuration to validate a batch against, or an error if this replica does
+    /// not accept appends.
     pub fn config_for_append(&self, acks_all: bool) -> Result<LogConfig, ReplicaError> {
         let state = self.lock_quietly();
         state.replica.may_append(acks_all)?;
@@ -84,7 +86,8 @@ impl Partition {
         })
     }
 
-    /// Appends a marker with acks=all, in the given leader epoch or in any.
+    /// Appends a transaction marker with acks=all. If a leader epoch is given, fails unless this
+    /// broker leads in that epoch.
     pub fn append_marker(
         self: &Arc<Self>,
         leader_epoch: Option<i32>,
@@ -97,8 +100,9 @@ impl Partition {
         })
     }
 
-    /// If the transaction marker is stale ([`Log::supersedes`]), returns a completion that settles
-    /// once the log is replicated up to its current end.
+    /// Checks whether the producer's later records have made a transaction marker obsolete
+    /// ([`Log::supersedes`]). If so, returns a [`Completion`] that finishes once the log is
+    /// replicated up to its current end offset.
     pub fn await_superseding(
         self: &Arc<Self>,
         marker: &Marker,

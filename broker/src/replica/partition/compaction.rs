@@ -1,9 +1,11 @@
 //! A replica's part in compaction: swaps cleaned segments in, and keeps its log consistent with the
 //! tombstones and transaction markers that other replicas have removed.
 //!
-//! Two rules prevent a deleted key or an aborted record from returning. A replica removes a
-//! tombstone or marker only once all assigned replicas have compacted past it. A log that was not
-//! assigned at that time, such as a stray or a restored disk, starts again if it ends before one.
+//! Two rules prevent a deleted key or an aborted record from reappearing:
+//! - A replica removes a tombstone or marker only once all assigned replicas have compacted past
+//!   it.
+//! - A log that was not assigned at that time, such as one on a restored disk, is emptied and
+//!   replicated again if it ends before a removed tombstone or marker.
 
 use mutants::{Mutant, RecoveryPath};
 use partition_log::{CleanError, Cleaned, Cleaning, Reason};
@@ -17,8 +19,8 @@ impl Partition {
     pub fn replace_segments(&self, cleaned: Cleaned) -> Result<(), CleanError> {
         let replaced = self.with_log(|log, _| {
             let replaced = log.replace_segments(cleaned);
-            // The files no longer match the segments in memory. Stop the broker, so that the next
-            // start reopens the log.
+            // If the swap failed halfway, the files no longer match the segments in memory. Report
+            // a disk failure, so that the log is not used until it is reopened.
             if let Err(CleanError::Storage(error)) = &replaced
                 && log.has_failed()
             {
@@ -26,8 +28,8 @@ impl Partition {
             }
             replaced.map(|()| log.directory().to_owned())
         });
-        // Make the swap durable now, before compaction removes the tombstones for the values that
-        // it just dropped, and before other replicas learn how far this one has compacted.
+        // Sync the directory now, so that the segment swap is durable before the tombstones of the
+        // dropped values can be removed, here or on other replicas.
         Ok(partition_log::sync_directory(&replaced.ok_or(CleanError::Superseded)??)?)
     }
 
@@ -36,7 +38,8 @@ impl Partition {
         finished.ok_or(CleanError::Superseded)?.map(drop)
     }
 
-    /// How far all other replicas are known to have compacted their logs.
+    /// The offset up to which all other replicas are known to have compacted their logs. Tombstones
+    /// and transaction markers may be removed only below it.
     pub fn removal_bound(&self) -> i64 {
         self.lock_quietly().replica.removal_bound()
     }
@@ -47,9 +50,9 @@ impl Partition {
         self.lock_quietly().replica.set_removal_bound(offset);
     }
 
-    /// Checks whether this follower has missed tombstones or transaction markers, which the leader
-    /// has compacted away below `leader_purged`. If so, it empties the log and returns false, and
-    /// the caller must fetch again.
+    /// Checks whether this follower has missed tombstones or transaction markers that the leader
+    /// has already removed (those below `leader_purged`). If so, empties the log and returns false,
+    /// and the caller must fetch again.
     pub fn follow_purge(
         &self,
         leader_epoch: i32,
@@ -74,8 +77,8 @@ impl Partition {
         }
         state.copied_past_purge = state.copied_past_purge.min(leader_purged);
         if own.end_offset < purged.max(leader_purged) {
-            // Adopt the offset below which the leader has removed tombstones and markers, because
-            // the records fetched from it will lack them too.
+            // Store the leader's purged offset (below which it has removed tombstones and markers)
+            // in this log, because the records fetched from the leader will also lack them.
             let purged = purged.min(own.end_offset).max(leader_purged);
             let log = state.log.as_mut().ok_or_else(gone)?;
             let stored = self.disks.wait(|| log.set_purged_offset(purged));

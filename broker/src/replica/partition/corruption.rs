@@ -1,5 +1,5 @@
-//! What a replica knows about corruption in its log. Readers, the cleaner and the scrubber report
-//! it here, and `repair` fetches intact copies.
+//! Tracks the corruption found in a replica's log. Readers, the log cleaner and the background scan
+//! (scrubber) report it here, and the `repair` module fetches intact copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,8 @@ use crate::replica::ReplicaError;
 pub(super) struct Corruption {
     /// The base offsets of the segments that must be scanned for corruption.
     suspects: BTreeSet<i64>,
-    /// The corrupt ranges from each segment's last scan, by base offset. No entry is empty.
+    /// The corrupt ranges found by each segment's last scan, keyed by the segment's base offset.
+    /// Intact segments have no entry.
     found: BTreeMap<i64, Vec<CorruptRange>>,
     /// Whether the last repair has failed, and no other replica is expected to serve the records.
     is_unrepairable: bool,
@@ -25,8 +26,8 @@ pub(super) struct Corruption {
 }
 
 impl Corruption {
-    /// Creates the state for a log, with a scan due for segments where recovery may have skipped
-    /// batches.
+    /// Creates the corruption state of a newly opened log. Schedules a scan of the segments in
+    /// which log recovery may have skipped corrupt batches.
     pub(super) fn of(log: &Log) -> Self {
         let suspects = log.first_corrupt_offset().into_iter().flat_map(|it| log.segments_from(it));
         Self { suspects: suspects.collect(), ..Self::default() }
@@ -43,8 +44,8 @@ impl Corruption {
 }
 
 impl Partition {
-    /// Handles a planned read that failed at `offset`. Returns the error for the reader, which
-    /// depends on whether another replica may have the record.
+    /// Handles a log read that failed at `offset`. Returns the error for the reader, which depends
+    /// on whether another replica may have the record.
     pub fn unreadable(&self, offset: i64, error: &ReadError) -> ReplicaError {
         self.read_failed(&mut self.lock(), offset, error)
     }
@@ -125,9 +126,9 @@ impl Partition {
         self.lock_quietly().corruption.has_failed
     }
 
-    /// Returns the base offsets of the segments to scan for corruption, including corrupt ones that
-    /// changed since their last scan. Each is listed until [`Self::checked`] or
-    /// [`Self::clear_suspicion`].
+    /// Returns the base offsets of the segments to scan for corruption, including corrupt segments
+    /// that have changed since their last scan. A segment stays listed until it is passed to
+    /// [`Self::checked`] or [`Self::clear_suspicion`].
     pub fn suspects(&self) -> Vec<i64> {
         let State { log: Some(log), corruption, .. } = &mut *self.lock_quietly() else {
             return Vec::new();
@@ -174,7 +175,8 @@ impl Partition {
         state.log.iter().flat_map(|log| state.corruption.ranges(log)).cloned().collect()
     }
 
-    /// Forgets a repaired range, and has its segment searched again to verify the repair.
+    /// Removes a repaired range from the known corruption, and schedules another scan of its
+    /// segment to verify the repair.
     pub fn repaired(&self, range: &CorruptRange) {
         let corruption = &mut self.lock_quietly().corruption;
         corruption.found.retain(|_, ranges| {
@@ -185,7 +187,8 @@ impl Partition {
     }
 
     /// Records that no replica supplied intact batches for a corrupt range. `is_final` means that
-    /// all of them responded. Returns whether this leader now resigns in favor of another replica.
+    /// every replica responded. Returns whether this leader now resigns in favor of another
+    /// replica.
     pub fn repair_failed(&self, range: &CorruptRange, is_final: bool) -> bool {
         let State { replica, corruption, .. } = &mut *self.lock();
         corruption.has_failed = true;
@@ -193,8 +196,9 @@ impl Partition {
             corruption.is_unrepairable = is_final;
             return false;
         };
-        // Resign as leader only if another replica may have the corrupt records intact, or if they
-        // were never committed, so that the next leader does not need them.
+        // Resign as leader only if that can help: another replica may have intact copies of the
+        // corrupt records, or the records were never committed and the next leader does not need
+        // them.
         let may_help =
             leader.has_successor() && (!is_final || range.offsets.end > replica.high_watermark());
         corruption.is_unrepairable = !may_help;

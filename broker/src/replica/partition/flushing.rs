@@ -1,9 +1,9 @@
-//! Syncs of a replica's log, which run without its lock, and the acknowledgements that wait for
-//! them.
+//! Runs the fsyncs of a replica's log outside the partition's lock, and delays acknowledgements
+//! until they complete.
 //!
 //! While the log needs a flush, a leader keeps its high watermark at or below the recovery point,
-//! and a follower does not report its log end. Followers fetch during the leader's sync, so the
-//! syncs of all replicas overlap.
+//! and a follower does not report its log end offset. Followers fetch during the leader's sync, so
+//! the syncs of all replicas overlap.
 
 use std::sync::Arc;
 
@@ -39,8 +39,8 @@ impl Partition {
         }
     }
 
-    /// Runs a queued fsync of the log, and queues another if appends during it need one. Blocks.
-    /// After an error, the next append or the periodic maintenance retries.
+    /// Runs a queued fsync of the log, and queues another if records appended meanwhile require it.
+    /// Blocks. After an error, the next append or the periodic maintenance task retries.
     pub(crate) async fn flush_requested(self: &Arc<Self>) {
         let flushed = self.flush(|log| match log.needs_flush() {
             true => log.plan_flush(log.log_end_offset()),
@@ -63,8 +63,8 @@ impl Partition {
         .await
     }
 
-    /// Syncs what `plan` selects. On an error, reports it and returns false. Blocks, so it must
-    /// run in a job ([`blocking::run_job`]).
+    /// Syncs the log files that `plan` selects. On an error, reports it and returns false. Blocks,
+    /// so the caller must run it through [`blocking::run_job`].
     pub(crate) async fn flush(
         &self,
         plan: impl FnOnce(&mut Log) -> Result<Option<FlushPlan>, StorageError>,

@@ -1,8 +1,8 @@
 //! The follower side of a replica: appends fetched records, and truncates diverging ones. Each call
 //! passes the leader epoch of its fetch, and fails if that epoch is no longer current.
 //!
-//! If the leader lacks records that may be committed, the follower halts instead of truncating
-//! ([`replica_state::TruncationGuard`]).
+//! If the leader lacks records that may be committed, the follower halts (stops fetching) instead
+//! of truncating ([`replica_state::TruncationGuard`]).
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub struct FetchPosition {
     /// The last leader epoch of the log, or -1 if it has none.
     pub last_epoch: i32,
     pub log_start_offset: i64,
-    /// How far the log is durably compacted. `None` unless the topic is compacted.
+    /// The offset up to which the log is durably compacted. `None` unless the topic is compacted.
     pub compacted_offset: Option<i64>,
     /// Whether the log needs an fsync before this fetch offset may be sent to the leader. If so,
     /// wait for [`Partition::wait_until_flushed`].
@@ -31,8 +31,8 @@ pub struct FetchPosition {
 }
 
 impl State {
-    /// The offsets of the log. Fails unless this replica follows in `leader_epoch` and is not
-    /// halted.
+    /// Returns the offsets of this follower's log. Fails if the replica is not a follower in
+    /// `leader_epoch`, or has stopped fetching to avoid a truncation.
     pub(super) fn following(&self, leader_epoch: i32) -> Result<FollowerLog, ReplicaError> {
         self.replica.follows(leader_epoch)?;
         match self.halt {
@@ -67,8 +67,8 @@ impl Partition {
         let is_deleted = self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(gone)?;
-        // Clear the flag that protects this log as possibly the only copy of committed records: the
-        // leader has all of its records.
+        // A successful fetch shows that the leader has all of this log's records. So clear the
+        // hold, which protects the log as possibly the only copy of committed records.
         log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
         let mut follow_offsets = |log: &mut Log| {
             replica.update_follower_high_watermark(
@@ -84,13 +84,15 @@ impl Partition {
             }
             Ok::<(), ReplicaError>(())
         };
-        // If the leader has deleted every offset of this log, empty the log before appending: after
-        // an unclean election, the first fetched batch may overlap this log's last one.
+        // If the leader's log start offset is past all of this log's records, empty the log before
+        // appending. After an unclean election, the first fetched batch may overlap this log's last
+        // batch.
         if is_deleted {
             follow_offsets(log)?;
         }
         if !batches.is_empty() {
-            // Do not append on a full disk: the space freed from the reserve is only for deletions.
+            // Do not append on a full disk. Any free space there comes from releasing the reserved
+            // space, which is meant only for deletions.
             if !self.disks.is_writable(log.directory()) {
                 follow_offsets(log)?;
                 return Err(unwritable());
@@ -115,8 +117,8 @@ impl Partition {
         Ok(log_start_offset)
     }
 
-    /// Handles a diverging epoch in a Fetch response: truncates to the last common offset, or halts
-    /// if that could remove committed records.
+    /// Handles a diverging epoch in a Fetch response: truncates to the last common offset, or stops
+    /// fetching if that could remove committed records.
     pub fn truncate_diverging(
         &self,
         leader_epoch: i32,
@@ -139,8 +141,8 @@ impl Partition {
         mutants::reach(RecoveryPath::Divergence);
         self.truncate(&mut state, to, reason)?;
         // The leader cannot detect divergence below its log start offset, so drop uncommitted
-        // records there now. The next Fetch response may never arrive, and this replica may still
-        // be in the ISR and be elected.
+        // records in that range now. Waiting for the next Fetch response is unsafe, because this
+        // replica may still be in the ISR and be elected first.
         if to == leader_log_start_offset {
             self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         }
@@ -148,8 +150,8 @@ impl Partition {
     }
 
     /// Empties a log that has uncommitted records and ends at or below the leader's log start
-    /// offset. The leader forgets the epochs below that offset, so it cannot detect divergence
-    /// there. Returns whether the leader has deleted every offset of this log.
+    /// offset. The leader keeps no epochs below that offset, so it cannot detect divergence there.
+    /// Returns whether the leader has already deleted all offsets that this log covers.
     fn drop_unverified(
         &self,
         state: &mut State,
@@ -184,7 +186,7 @@ impl Partition {
     }
 
     /// Handles OFFSET_OUT_OF_RANGE: empties the log and restarts it at `offset`, the leader's log
-    /// start offset. Halts instead if that could remove committed records.
+    /// start offset. Stops fetching instead if that could remove committed records.
     pub fn restart_at(&self, leader_epoch: i32, offset: i64) -> Result<(), ReplicaError> {
         let mut state = self.lock();
         let halt = state.guard.out_of_range(&state.following(leader_epoch)?, offset);
@@ -255,8 +257,8 @@ impl Partition {
         self.lock_quietly().missed_unclean_election()
     }
 
-    /// If this follower has refused to truncate, records on disk that its log may be the last copy
-    /// of committed records.
+    /// If this follower has stopped fetching to avoid a truncation, marks its log on disk as
+    /// possibly the only copy of committed records.
     pub fn hold_halted(&self) -> Result<(), StorageError> {
         match &mut *self.lock_quietly() {
             State { log: Some(log), halt: Some(halt), .. } => log.set_hold(Some(halt.offset)),
@@ -264,8 +266,9 @@ impl Partition {
         }
     }
 
-    /// Truncates a follower that had refused to truncate, and lets it fetch again. The caller must
-    /// first save the records to be removed. Returns false if `halt` is outdated.
+    /// Truncates a follower that had stopped fetching to avoid that truncation, and lets it fetch
+    /// again. The caller must first back up the records to be removed. Returns false if `halt` is
+    /// outdated.
     pub fn truncate_halted(&self, halt: Halt) -> Result<bool, ReplicaError> {
         let mut state = self.lock();
         if state.halt != Some(halt) {

@@ -1,9 +1,9 @@
-//! Detects logs that differ within one leader epoch.
+//! Detects that a follower and its leader have different records in the same leader epoch.
 //!
-//! A metadata store that was restored from a backup may assign a used leader epoch to a second
-//! leader before the cluster rejects that store. Replication compares only epochs and offsets, and
-//! would not notice. So a follower whose last batch predates a metadata recovery first fetches that
-//! batch again, and compares it.
+//! A metadata store that was restored from a backup may assign an already used leader epoch to a
+//! second leader before the cluster rejects that store. Replication compares only epochs and
+//! offsets, and would not notice. So after the cluster metadata has been recovered, a follower
+//! whose last batch predates the recovery first fetches that batch again and compares it.
 
 use metadata::recovery::EPOCHS_SKIPPED;
 use partition_log::Reason;
@@ -13,8 +13,8 @@ use super::Partition;
 use crate::replica::ReplicaError;
 
 impl Partition {
-    /// The offset and leader epoch of the last record, if a metadata recovery happened between its
-    /// epoch and `leader_epoch`.
+    /// Returns the offset and leader epoch of the log's last record, if lost cluster metadata was
+    /// recovered between that record's epoch and `leader_epoch`.
     pub fn record_before_recovery(&self, leader_epoch: i32) -> Option<(i64, i32)> {
         if leader_epoch < EPOCHS_SKIPPED {
             return None;
@@ -25,9 +25,9 @@ impl Partition {
         Some((log.end_offset - 1, epoch))
     }
 
-    /// Compares this follower's last batch with the leader's version of it, the first in `fetched`.
-    /// If they conflict, it truncates that whole leader epoch and returns true, or stops
-    /// replicating if those records may be committed.
+    /// Compares this follower's last batch with the leader's copy, which is the first batch in
+    /// `fetched`. If they conflict, truncates all records of that leader epoch and returns true. If
+    /// those records may be committed, stops replicating instead.
     pub fn truncate_fork(&self, leader_epoch: i32, fetched: &[u8]) -> Result<bool, ReplicaError> {
         let Some((own, leaders)) = self.last_batch().zip(first_header(fetched)) else {
             return Ok(false);

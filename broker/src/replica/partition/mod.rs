@@ -41,21 +41,22 @@ pub struct Partition {
     pub traffic: Arc<Traffic>,
     disks: Arc<Disks>,
     state: Mutex<State>,
-    /// The offsets of this replica that were last passed to the checkpoint files.
+    /// The offsets of this replica that were last written to the checkpoint files.
     checkpointed: Mutex<Option<CheckpointOffsets>>,
     idle: IdleFlags,
-    /// Serializes compaction, repairs, and moves to another log directory. A move needs segments
-    /// that only grow.
+    /// Makes compaction, corruption repairs, and moves to another log directory mutually exclusive.
+    /// A move requires that no segment is rewritten while it is copied.
     pub(crate) rewriting: tokio::sync::Mutex<()>,
-    /// Held while files are synced by path, and while a move changes their paths.
+    /// Held while the log's files are fsynced by path, and while a move to another log directory
+    /// changes those paths.
     pub(crate) syncing: tokio::sync::Mutex<()>,
     /// Notified when the log may no longer need a flush.
     flushed: Notify,
 }
 
-/// The periodic checks that can skip this replica until it next changes. Most of 100,000 replicas
-/// are idle, and checking each of them every few seconds would dominate the cost of an idle
-/// cluster.
+/// Flags that let the periodic ISR and disk checks skip this replica until it next changes. With
+/// 100,000 mostly idle replicas, checking each one every few seconds would dominate the broker's
+/// CPU use.
 #[derive(Default)]
 struct IdleFlags {
     isr: AtomicBool,
@@ -146,8 +147,8 @@ impl Partition {
         }
     }
 
-    /// Sets this replica's slot in the high watermark file, so that the high watermark survives a
-    /// process kill.
+    /// Attaches this replica's entry in the log directory's high watermark file, which preserves
+    /// the high watermark if the process is killed.
     pub(crate) fn with_slot(self, slot: HighWatermarkSlot) -> Self {
         self.lock_quietly().slot = Some(slot);
         self
@@ -218,8 +219,9 @@ impl Partition {
             Applied::Leading => {
                 log.assign_leader_epoch(partition.leader_epoch, log.log_end_offset());
                 *halt = None;
-                // Cap the offset below which tombstones were removed at the log end: after an
-                // unclean election, a partly replicated log may become the leader's.
+                // Lower the purged offset (below which compaction has removed tombstones) to at
+                // most the log end offset. It can be higher if an unclean election made a partly
+                // replicated log the leader's.
                 let purged = log.compaction_offsets().purged.min(log.log_end_offset());
                 if let Err(error) = log.set_hold(None).and_then(|()| log.set_purged_offset(purged))
                 {
@@ -228,8 +230,8 @@ impl Partition {
             }
             Applied::Following { .. } => {
                 *trace = None;
-                // A follower that halted to avoid a truncation fetches again from a new leader,
-                // which may have the missing records.
+                // If this follower stopped fetching to avoid a truncation, let it resume once there
+                // is a new leader, which may have the records that the old leader lacked.
                 *halt = halt.filter(|_| partition.leader.is_none());
                 if mutants::active(Mutant::TruncateToHighWatermark) {
                     log.truncate_to(replica.high_watermark(), Reason::Diverged).ok();
@@ -354,7 +356,8 @@ impl Partition {
             .map_or(true, |it| it.has_current_high_watermark(replica.high_watermark()))
     }
 
-    /// Runs maintenance on the log in any role, with the high watermark; `None` once it is deleted.
+    /// Calls `work` with the mutable log and the high watermark, in any role. Returns `None` if the
+    /// log was deleted.
     pub fn with_log<T>(&self, work: impl FnOnce(&mut Log, i64) -> T) -> Option<T> {
         let mut guard = self.lock();
         let State { log, replica, .. } = &mut *guard;
@@ -369,7 +372,7 @@ impl Partition {
     }
 
     /// Returns the offsets to checkpoint, and remembers them as checkpointed. `None` if the log is
-    /// gone, or if they are unchanged and the log was not truncated since the last checkpoint.
+    /// gone, or if neither the offsets changed nor the log was truncated since the last checkpoint.
     pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
         let state = self.lock_quietly();
         let log = state.log.as_ref()?;
@@ -422,8 +425,8 @@ impl Partition {
         Ok(log.log_start_offset())
     }
 
-    /// The smallest log start offset among the replicas on live brokers. Rearms `subscription`, so
-    /// that the caller is notified of the next change.
+    /// The smallest log start offset among the replicas on live brokers. Also re-enables
+    /// notifications for `subscription`, so that the caller is woken by the next change.
     pub fn low_watermark(
         &self,
         subscription: usize,
@@ -444,7 +447,8 @@ impl Partition {
         )
     }
 
-    /// When this broker's leader epoch began, or `None` if it is not the leader.
+    /// The time at which this broker's current leader epoch began, or `None` if it is not the
+    /// leader.
     pub fn leads_since_ms(&self) -> Option<i64> {
         match self.lock_quietly().replica.role() {
             Role::Leader(leader) => Some(leader.since_ms),

@@ -1,4 +1,4 @@
-//! Reads of consumers, followers and coordinators, and how far each of them may read.
+//! Log reads by consumers, followers and coordinators, each limited to the offsets that it may see.
 
 use metadata::BrokerId;
 use mutants::Mutant;
@@ -66,9 +66,11 @@ pub struct Fetched {
 }
 
 impl Partition {
-    /// Plans a read. A follower's fetch also acknowledges all records below its offset.
+    /// Prepares a log read for a fetch. A follower's fetch also acknowledges all records below its
+    /// offset.
     ///
-    /// Rearms the reader's `subscription`, so that the next offset change wakes it again.
+    /// Re-enables notifications for the reader's `subscription`, so that the next offset change
+    /// wakes the reader again.
     pub fn fetch(
         &self,
         fetch: &Fetch,
@@ -123,8 +125,9 @@ impl Partition {
                 .filter(|it| it.may_have_gaps())
                 .map(|it| it.compaction_offsets().purged);
             let leader = state.replica.leader(-1)?;
-            // Reject a follower that is marked offline. Its fetch offset would be ignored, and an
-            // idle fetch session would not report it again.
+            // Reject the fetch of a follower whose replica is marked offline, so that it retries.
+            // Otherwise its fetch offset would be ignored now, and an incremental fetch session
+            // would not send it again while the partition is idle.
             if leader.is_offline(id) {
                 return Err(ReplicaError::NotLeader);
             }

@@ -1,12 +1,14 @@
-//! Reports the log end of a replica, for the leader election after a metadata recovery.
+//! Reports a replica's log end offset and epochs. After lost cluster metadata has been recovered,
+//! the controller uses these reports to elect leaders.
 
 use metadata::log_report::{LogEnd, LogState, OpenLog};
 
 use super::Partition;
 
 impl Partition {
-    /// Whether retention and compaction can trust the topic configuration. False until the replica
-    /// has a role, and between a metadata recovery and the election that follows it.
+    /// Whether the topic configuration is current enough for retention and compaction to run. False
+    /// until the replica is a leader or follower. Also false after a recovery of lost cluster
+    /// metadata, until the partition's next leader election.
     pub fn has_current_config(&self) -> bool {
         let state = self.lock_quietly();
         state.replica.leader_epoch() >= 0 && !state.awaits_log_ends
@@ -18,8 +20,8 @@ impl Partition {
         let state = self.lock_quietly();
         let log = state.log.as_ref()?;
         let end = log.log_end_offset();
-        // Report the epoch of the last record, and ignore later epochs in which this replica led
-        // but appended nothing: they do not make its log more recent.
+        // Report the leader epoch of the last record. Later epochs in which this replica was the
+        // leader but appended nothing do not make its log more recent.
         let epoch_before = |offset| log.leader_epochs().iter().rfind(|it| it.start_offset < offset);
         let up_to = |offset: i64| LogEnd {
             epoch: (log.log_start_offset() < offset)

@@ -12,7 +12,7 @@ use super::{Acknowledge, LeaderAppended, Offsets};
 use crate::replica::waiting::{Completion, Signal};
 use crate::replica::{Disks, ReplicaError};
 
-/// A delayed produce request, and the index of this partition in it.
+/// A delayed produce request, and the index of this partition within that request.
 pub(super) type Producer = (Arc<Completion>, usize);
 
 pub(super) struct State {
@@ -23,14 +23,16 @@ pub(super) struct State {
     /// Set while this follower has stopped fetching to avoid truncating possibly committed records.
     pub(super) halt: Option<Halt>,
     pub(super) slot: Option<HighWatermarkSlot>,
-    /// Whether the partition has other replicas. If not, the high watermark is not written to
-    /// `slot`, because there is no follower to protect from truncating committed records.
+    /// Whether the partition has other replicas. If not, the high watermark is not persisted in
+    /// `slot`, because it is needed only to keep a follower from truncating committed records.
     pub(super) is_replicated: bool,
-    /// Whether the partition awaits its election after a metadata recovery. The topic configuration
-    /// may be outdated until then, so retention and compaction are suspended.
+    /// Whether the partition awaits its first leader election after a recovery of lost cluster
+    /// metadata. The topic configuration may be outdated until then, so retention and compaction
+    /// are suspended.
     pub(super) awaits_log_ends: bool,
-    /// The offset below which the leader had already removed tombstones when this follower began to
-    /// replicate into an empty log. After leader changes, it is the lowest such offset.
+    /// The leader's purged offset (below which it had removed tombstones) when this follower began
+    /// to replicate into an empty log. The follower cannot have missed a tombstone that it needs
+    /// below this offset. Lowered if a later leader reports a lower value.
     pub(super) copied_past_purge: i64,
     pub(super) corruption: Corruption,
     /// Whether this replica is queued in the flusher or being synced.
@@ -85,9 +87,9 @@ impl State {
         self.follower_log().is_some_and(|log| self.guard.missed_unclean_election(&log))
     }
 
-    /// Writes the high watermark of a replicated partition to `slot`, without a sync, and forgets
-    /// the transactions that completed below it. Call it whenever the high watermark may have
-    /// changed.
+    /// Writes the high watermark of a replicated partition to the high watermark file, without an
+    /// fsync. Also stops tracking the transactions that completed below the high watermark. Call it
+    /// whenever the high watermark may have changed.
     pub(super) fn record_high_watermark(&mut self, disks: &Disks) {
         let high_watermark = self.replica.high_watermark();
         self.trace.take_if(|it| it.advanced(high_watermark));
@@ -118,7 +120,7 @@ impl State {
         self.log.as_ref().map_or(self.replica.high_watermark(), Log::log_end_offset)
     }
 
-    /// How far the log is durably compacted. `None` unless the topic is compacted.
+    /// The offset up to which the log is durably compacted. `None` unless the topic is compacted.
     pub(super) fn compacted_offset(&self) -> Option<i64> {
         let log = self.log.as_ref().filter(|log| log.config().compact)?;
         Some(log.cleaned_offset().unwrap_or(0))

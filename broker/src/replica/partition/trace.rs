@@ -1,4 +1,5 @@
-//! Tells the flight recorder when a leader first accepts and commits records after a change.
+//! Records events in the flight recorder (the in-memory diagnostic event log) when a leader first
+//! appends and first commits records after a leader or ISR change.
 
 use partition_log::Reason;
 use recorder::{Event, PartitionId, ReplicaSample, record};
@@ -26,8 +27,9 @@ impl Trace {
         }
     }
 
-    /// Records an event if the high watermark `offset` commits a traced record. Returns whether the
-    /// trace is complete.
+    /// Handles an advance of the high watermark to `offset`. Emits a flight recorder event if that
+    /// commits one of the tracked offsets. Returns true once the first append after the leader or
+    /// ISR change is committed.
     #[cold]
     pub(super) fn advanced(&mut self, offset: i64) -> bool {
         let is_complete = self.appended_offset.is_some_and(|it| it <= offset);

@@ -18,7 +18,8 @@ use crate::peer::{PeerConnection, PeerError, PeerOptions};
 use crate::replica::fetcher::FETCH_VERSION;
 use crate::replica::{Partition, ReplicaError, ReplicaKey, Replicas, compaction_fields};
 
-/// Kafka's replica id for a Fetch request that a follower serves too, up to its log end offset.
+/// Kafka's debugging replica id. A Fetch request with this id is served by followers as well as the
+/// leader, up to the log end offset.
 pub const ANY_REPLICA: BrokerId = -2;
 const FETCH_BYTES: usize = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,7 +34,8 @@ pub(super) enum SourceError {
     Peer(#[from] PeerError),
     #[error("it responded with {}", .0.name())]
     Rejected(ErrorCode),
-    /// The batches can replace only those corrupt batches that they match.
+    /// The source has only batches saved from a truncation, with offset gaps and unknown compaction
+    /// progress. They can replace only the corrupt batches that they match.
     #[error("it has only a `.truncated` file with gaps")]
     UnknownCompaction(RangeCopy),
 }
@@ -50,9 +52,12 @@ impl SourceError {
     }
 }
 
-/// Reads intact batches from `offset` on, to repair a corrupt replica. Tries the local log, then
-/// the partition's unserved logs (strays), such as one set aside for corruption elsewhere, and then
-/// log tails saved when an unreadable file forced a truncation. Blocks.
+/// Reads intact batches from `offset` on, to repair a corrupt replica. Blocks. Tries these sources
+/// in order:
+/// - The local log.
+/// - The partition's unserved logs (strays), such as a log that was set aside because another part
+///   of it is corrupt.
+/// - Records that were saved when an unreadable file forced a truncation.
 pub fn read_copy(
     replicas: &Replicas,
     key: ReplicaKey,
@@ -125,7 +130,9 @@ impl Sources<'_> {
                 Err(error) if error.is_final() && !collected.is_empty() => break,
                 part => part?,
             };
-            // One copy must come from one state of one log, so leave the rest to the next repair.
+            // Stop if the source log's compaction progress changed between two reads, because
+            // batches from different compaction states must not be mixed. The next repair fetches
+            // the rest.
             if *compaction.get_or_insert(part.compaction) != part.compaction {
                 break;
             }
@@ -173,7 +180,8 @@ impl Sources<'_> {
         (topic_id, partition): ReplicaKey,
         fetch_offset: i64,
     ) -> Result<RangeCopy, SourceError> {
-        // Take the connection out. After an error it is not put back, so the broker is not retried.
+        // Remove the connection from the map while it is in use. After an error it is not put back,
+        // so this source broker is skipped for the remaining repairs of this round.
         let mut connection = match self.connections.insert(broker, None) {
             Some(known) => known.ok_or(SourceError::Unreachable)?,
             None => {
