@@ -57,7 +57,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("metadata-copy", &["grpc", "metadata"]),
     ("metadata-kraft", &["kafka", "metadata", "records"]),
     ("recovery", &["grpc", "metadata", "metadata-copy"]),
-    ("controller-core", &["config", "grpc", "metadata", "metadata-copy", "probe", "telemetry"]),
+    (
+        "controller-core",
+        &["config", "grpc", "kafka", "metadata", "metadata-copy", "probe", "telemetry"],
+    ),
     (
         "janus-controller",
         &[

@@ -30,6 +30,7 @@ mod handover;
 pub mod healing;
 pub mod heartbeat;
 pub mod identity;
+mod kafka_clients;
 pub mod liveness;
 pub mod metrics;
 pub mod node;

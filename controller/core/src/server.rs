@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
@@ -24,6 +24,7 @@ use grpc::{MESSAGE_BYTES_MAX, Tls};
 use telemetry::LogLimit;
 use tls::{Acceptor, Handshake, Handshakes};
 
+use crate::kafka_clients;
 use crate::service::ControllerService;
 
 const CONNECTIONS_MAX: usize = 1000;
@@ -81,53 +82,65 @@ pub async fn serve(
 
 type Accepted = (TcpStream, SocketAddr, OwnedSemaphorePermit, Handshake);
 
-/// Connections that are ready for HTTP/2. TLS handshakes run concurrently.
+/// Connections that are ready for HTTP/2. Their handshakes run concurrently.
 fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<LimitedConnection>> {
-    let accepted = accept(listener).boxed();
-    let Some(acceptor) = tls.acceptor else {
-        return accepted
-            .map(|(socket, _, permit, slot)| {
-                Ok(LimitedConnection::new(socket.into(), permit, slot))
-            })
-            .boxed();
-    };
-    let encryption =
-        Arc::new(Encryption { acceptor, is_optional: tls.is_optional, log: LogLimit::default() });
-    accepted
-        .map(move |accepted| encryption.clone().handshake(accepted))
+    let negotiator = Arc::new(Negotiator { tls, log: LogLimit::default() });
+    accept(listener)
+        .map(move |accepted| negotiator.clone().negotiate(accepted))
         .buffer_unordered(CONNECTIONS_MAX)
         .filter_map(|connection| std::future::ready(connection.map(Ok)))
         .boxed()
 }
 
-struct Encryption {
-    acceptor: Acceptor,
-    is_optional: bool,
+/// Performs the TLS handshake of new connections, and detects their protocol.
+struct Negotiator {
+    tls: Tls,
     log: LogLimit,
 }
 
-impl Encryption {
-    async fn handshake(
+impl Negotiator {
+    async fn negotiate(
         self: Arc<Self>,
         (socket, address, permit, mut slot): Accepted,
     ) -> Option<LimitedConnection> {
-        let handshake = async {
-            if self.is_optional && !Acceptor::is_requested(&socket).await? {
-                return Ok(socket.into());
+        let negotiation = async {
+            let mut socket = self.handshake(socket, address).await?;
+            // Send nothing before the peer does: a Kafka client cannot skip HTTP/2's first frame.
+            let first_byte = socket.read_u8().await.ok()?;
+            if first_byte == kafka_clients::FIRST_BYTE {
+                let reason = kafka_clients::REASON;
+                self.log.warn(format_args!("Rejecting a Kafka client at {address}: {reason}"));
+                kafka_clients::reject(socket).await.ok();
+                return None;
             }
-            self.acceptor.accept(socket).await
+            Some((socket, first_byte))
         };
-        let result = tokio::select! {
-            result = handshake => result,
-            error = &mut slot => Err(error),
+        let (socket, first_byte) = tokio::select! {
+            negotiated = negotiation => negotiated?,
+            _ = &mut slot => return None,
         };
+        Some(LimitedConnection {
+            socket,
+            first_byte: Some(first_byte),
+            admission: Admission::default(),
+            slot: Some(slot),
+            _permit: permit,
+        })
+    }
+
+    async fn handshake(&self, socket: TcpStream, address: SocketAddr) -> Option<tls::Stream> {
+        let Some(acceptor) = &self.tls.acceptor else { return Some(socket.into()) };
+        if self.tls.is_optional && !Acceptor::is_requested(&socket).await.ok()? {
+            return Some(socket.into());
+        }
+        let result = acceptor.accept(socket).await;
         // Log only TLS protocol errors, because port probes cause disconnects and timeouts.
         if let Some(error) =
             result.as_ref().err().filter(|it| it.kind() == io::ErrorKind::InvalidData)
         {
             self.log.warn(format_args!("TLS handshake with {address} failed: {error}"));
         }
-        Some(LimitedConnection::new(result.ok()?, permit, slot))
+        result.ok()
     }
 }
 
@@ -164,17 +177,13 @@ fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
 /// A connection that counts against the connection limit until it is dropped.
 struct LimitedConnection {
     socket: tls::Stream,
+    /// The byte that was read to detect the protocol, until the HTTP/2 server has received it.
+    first_byte: Option<u8>,
     admission: Admission,
     /// This connection's slot in the limit on unauthenticated connections. It is released on the
     /// first authenticated call.
     slot: Option<Handshake>,
     _permit: OwnedSemaphorePermit,
-}
-
-impl LimitedConnection {
-    fn new(socket: tls::Stream, permit: OwnedSemaphorePermit, slot: Handshake) -> Self {
-        Self { socket, admission: Admission::default(), slot: Some(slot), _permit: permit }
-    }
 }
 
 impl Connected for LimitedConnection {
@@ -200,6 +209,10 @@ impl AsyncRead for LimitedConnection {
             // unauthenticated connections, or used a cluster secret that is no longer valid.
             self.slot = None;
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        if let Some(byte) = self.first_byte.take_if(|_| buffer.remaining() > 0) {
+            buffer.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.socket).poll_read(context, buffer)
     }

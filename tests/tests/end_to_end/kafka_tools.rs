@@ -330,3 +330,14 @@ pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
     let audited = cluster.logs().into_iter().map(|it| it.1.matches("changed log levels").count());
     assert_eq!(audited.sum::<usize>(), 1);
 }
+
+pub(crate) fn bootstrap_controller_is_rejected_with_a_reason(cluster: &Cluster) {
+    let status = cluster.status();
+    let controller = status["controllers"][0]["endpoint"].as_str().unwrap();
+    let words = format!("--bootstrap-controller {controller} describe --status");
+    let rejected = kafka_tool("kafka-metadata-quorum", &words).run();
+    assert!(!rejected.status.success(), "{rejected}");
+    has(&rejected.to_string(), &["do not serve the Kafka protocol", "Use --bootstrap-server"]);
+    let logs = cluster.logs();
+    assert!(logs.into_iter().any(|(_, log)| log.contains("Rejecting a Kafka client")));
+}

@@ -50,7 +50,8 @@ fn java_operator_tools() {
     with_any_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             kafka_tools::kafka_features_sees_fixed_levels,
-            kafka_tools::kafka_configs_changes_log_levels
+            kafka_tools::kafka_configs_changes_log_levels,
+            kafka_tools::bootstrap_controller_is_rejected_with_a_reason
         ]);
     });
 }
