@@ -5,7 +5,7 @@
 //! or a client that polls until the topic disappears would wait forever.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 const NAMES_MAX: usize = 1000;
 const RETENTION_MS: i64 = 60_000;
@@ -15,14 +15,14 @@ pub struct DeletedTopics(Mutex<VecDeque<(Arc<str>, i64)>>);
 
 impl DeletedTopics {
     pub fn insert(&self, name: Arc<str>, now_ms: i64) {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = locks::lock(&self.0);
         names.truncate(NAMES_MAX - 1);
         names.push_front((name, now_ms));
     }
 
     /// Removes the topic from the list of recently deleted topics. Returns whether it was listed.
     pub fn take(&self, name: &str, now_ms: i64) -> bool {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = locks::lock(&self.0);
         let mut recent = names.iter().take_while(|(_, at_ms)| now_ms - at_ms < RETENTION_MS);
         let index = recent.position(|(it, _)| &**it == name);
         index.and_then(|index| names.remove(index)).is_some()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use security::QuotaKey;
@@ -59,7 +59,7 @@ impl Throttle {
     }
 
     fn violations(&self) -> MutexGuard<'_, BTreeMap<QuotaKey, Violation>> {
-        self.0.violations.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.0.violations)
     }
 
     pub fn was_ever_muted(&self) -> bool {

@@ -84,7 +84,7 @@ impl MemoryStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Stored> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        locks::strict::lock(&self.state)
     }
 }
 

@@ -2,7 +2,7 @@
 //! until the deficit has been refilled.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// The maximum number of buckets, since clients can invent any number of ids. Further keys share
@@ -135,7 +135,7 @@ impl<K: Ord + Clone> TokenBuckets<K> {
         now: Duration,
         update: impl FnOnce(&mut Bucket) -> T,
     ) -> T {
-        let state = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *locks::lock(&self.0);
         if now >= state.next_eviction {
             state.next_eviction = now + EVICTION_INTERVAL;
             state.buckets.retain(|_, bucket| {

@@ -1,7 +1,7 @@
 //! The log levels of this process, which can change while it runs.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{EnvFilter, Registry, reload};
@@ -20,7 +20,7 @@ pub struct LogLevels {
 impl LogLevels {
     /// Locks the process's log levels. Returns `None` before [`crate::init_logging`].
     pub fn lock() -> Option<MutexGuard<'static, Self>> {
-        Some(CURRENT.get()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(locks::lock(CURRENT.get()?))
     }
 
     /// Initializes the process's log levels from `filter`, and returns the layer that applies them.

@@ -1,7 +1,7 @@
 //! Rate-limits the log lines that a remote peer can cause.
 
 use std::fmt::Arguments;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 const WINDOW: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ impl LogLimit {
     }
 
     fn admit(&self, now: Instant) -> Option<u64> {
-        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = locks::lock(&self.window);
         let ended = window.take_if(|(began, _)| now - *began >= WINDOW);
         let (_, count) = window.get_or_insert((now, 0));
         *count += 1;

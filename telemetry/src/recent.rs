@@ -1,6 +1,6 @@
 //! Keeps earlier readings of cumulative metrics, to derive values for the last one to two minutes.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// The minimum time between two stored readings.
@@ -22,7 +22,7 @@ impl<T: Clone> Recent<T> {
     /// Returns the metric's value from one to two minutes ago (or its initial value), with the time
     /// of that reading. Also stores the current `value`, at most once a minute.
     pub fn earlier(&self, now: Instant, value: &T) -> (Instant, T) {
-        let mut readings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readings = locks::lock(&self.0);
         let earlier = readings[0].clone();
         if now.duration_since(readings[1].0) >= WINDOW {
             readings.swap(0, 1);

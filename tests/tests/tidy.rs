@@ -9,9 +9,10 @@ use std::process::Command;
 const MAY_USE_ALL: [&str; 4] = ["tests", "fuzz", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 9] = [
+const USABLE_BY_ALL: [&str; 10] = [
     "atomic-file",
     "authentication",
+    "locks",
     "mutants",
     "procinfo",
     "recorder",
@@ -38,6 +39,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("resolver", &[]),
     ("config", &[]),
     ("atomic-file", &[]),
+    ("locks", &[]),
     ("mutants", &[]),
     ("security", &[]),
     ("authentication", &[]),
@@ -328,6 +330,16 @@ fn files_are_replaced_only_through_atomic_file() {
     });
     nothing("use config/atomic-file, or list the file in RENAMES", found);
     assert!(unused.is_empty(), "these files rename nothing, take them off the list: {unused:?}");
+}
+
+#[test]
+fn only_the_locks_crate_handles_poisoning() {
+    let calls = [".lock().expect(", ".read().expect(", ".write().expect(", "PoisonError"];
+    let found = lines("").filter(|(place, line)| {
+        let is_exempt = place.starts_with("config/locks/") || place.contains("/tests/");
+        !is_exempt && calls.iter().any(|call| line.contains(call))
+    });
+    nothing("use config/locks", found);
 }
 
 #[test]

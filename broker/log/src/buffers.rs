@@ -3,8 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-
-use crate::lock::lock;
+use locks::lock;
 
 /// Smaller buffers are not pooled, because the allocator reuses them cheaply.
 const POOLED_BYTES_MIN: usize = 64 << 10;

@@ -59,7 +59,6 @@ mod high_watermarks;
 mod host;
 mod index;
 mod legacy;
-mod lock;
 mod log;
 mod log_start;
 mod offset_map;

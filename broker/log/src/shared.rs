@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use locks::lock;
+
 use crate::buffers::BufferPool;
 use crate::disk::{DiskFile, StorageError};
 use crate::host::Host;
-use crate::lock::lock;
 use crate::tail::Ring;
 
 /// The key of a file in the open file cache. The files of one segment have consecutive ids, and ids

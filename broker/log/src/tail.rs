@@ -11,8 +11,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-
-use crate::lock::lock;
+use locks::lock;
 
 /// The memory overhead in bytes of one cached append: its slots in the log's queue and the eviction
 /// queue, and a buffer header.

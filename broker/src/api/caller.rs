@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use kafka::Str;
@@ -71,7 +71,7 @@ impl Caller {
     }
 
     pub(super) fn rejected_batches(&self) -> MutexGuard<'_, RejectedBatches> {
-        self.rejected_batches.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.rejected_batches)
     }
 
     pub fn principal(&self) -> &Principal {

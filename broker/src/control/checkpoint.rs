@@ -11,7 +11,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use metadata::identity::frame::{self, FrameError};
@@ -66,7 +66,7 @@ impl MetadataCheckpoint {
 
     /// Stops writing the metadata checkpoint to these log directories. Blocks the calling thread.
     pub fn leave_out(&self, directories: &[PathBuf]) {
-        let mut journals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut journals = locks::lock(&self.0);
         journals.retain(|it| !directories.contains(&it.directory));
     }
 
@@ -102,7 +102,7 @@ impl MetadataCheckpoint {
     ) -> bool {
         let (journals, images) = (self.0.clone(), images.clone());
         let work = move || {
-            let mut journals = journals.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut journals = locks::lock(&journals);
             let (is_empty, newest) = (images.is_empty(), images.published());
             for journal in journals.iter_mut().filter(|_| !is_empty) {
                 let result = operation(journal, &newest);

@@ -1,6 +1,6 @@
 //! The latest committed metadata image, and ways to wait for a newer one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use metadata::identity::Mark;
 use metadata::{Broker, BrokerId, ClusterImage, ControllerEpoch, Offset, Position};
@@ -109,7 +109,7 @@ impl Images {
     }
 
     fn deaths(&self) -> MutexGuard<'_, Deaths> {
-        self.deaths.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.deaths)
     }
 
     /// Waits until the published image includes the commit at this epoch and offset.

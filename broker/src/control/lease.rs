@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 /// A service that confirms this broker's liveness, and so renews its lease.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,7 +154,7 @@ impl Lease {
     }
 
     fn grants(&self) -> MutexGuard<'_, BTreeMap<LeaseSource, Grant>> {
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.grants)
     }
 }
 

@@ -2,7 +2,7 @@
 //! requires them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -49,7 +49,7 @@ impl Znodes {
         registration: &Registration,
         lease: &Arc<Lease>,
     ) {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = locks::lock(&self.held);
         let unwanted = held
             .extract_if(.., |connect, _| wanted.iter().all(|wanted| wanted.connect != *connect));
         let unwanted: Vec<BrokerLease> = unwanted.map(|(_, held)| held.lease).collect();
@@ -86,7 +86,7 @@ impl Znodes {
 
     /// Releases all leases when the broker stops.
     pub async fn release(&self) {
-        let held = std::mem::take(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner));
+        let held = std::mem::take(&mut *locks::lock(&self.held));
         for Held { lease, .. } in held.into_values() {
             lease.release().await;
         }

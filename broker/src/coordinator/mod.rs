@@ -79,7 +79,7 @@ impl<S: Shard> Runtime<S> {
     /// the task when the broker loses the leadership.
     pub fn follow(&self, change: LeadershipChange) {
         let index = change.id.partition;
-        let mut shards = self.shards.write().expect("no panic under this lock");
+        let mut shards = locks::strict::write(&self.shards);
         let Some(partition) = change.leading else {
             // Drop the channel sender, which makes the partition's coordinator task fail its
             // pending requests and exit.
@@ -100,7 +100,7 @@ impl<S: Shard> Runtime<S> {
     /// Sends a request to the coordinator of an internal topic partition, and waits for the reply.
     pub async fn call(&self, partition: i32, request: S::Request) -> S::Reply {
         let sender = {
-            let shards = self.shards.read().expect("no panic under this lock");
+            let shards = locks::strict::read(&self.shards);
             shards.get(&partition).map(|it| it.sender.clone())
         };
         let moved = S::reject(&request, Rejection::NotCoordinator);
@@ -130,15 +130,13 @@ impl<S: Shard> Runtime<S> {
             handle.sender.try_send(Message::Inspect(inspect)).ok();
             value
         };
-        let values: Vec<_> =
-            self.shards.read().expect("no panic under this lock").values().map(start).collect();
+        let values: Vec<_> = locks::strict::read(&self.shards).values().map(start).collect();
         futures::future::join_all(values).await.into_iter().flatten().collect()
     }
 
     /// Sends `request` to the coordinator of every internal topic partition that this broker leads.
     pub async fn call_all(&self, request: S::Request) -> Vec<S::Reply> {
-        let partitions: Vec<i32> =
-            self.shards.read().expect("no panic under this lock").keys().copied().collect();
+        let partitions: Vec<i32> = locks::strict::read(&self.shards).keys().copied().collect();
         let mut replies = Vec::with_capacity(partitions.len());
         for partition in partitions {
             replies.push(self.call(partition, request.clone()).await);

@@ -156,7 +156,7 @@ impl LogDirectory {
     }
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
-        self.contents.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.contents)
     }
 
     pub(super) fn path_of(&self, (topic, partition): &Name) -> PathBuf {
@@ -164,7 +164,7 @@ impl LogDirectory {
     }
 
     pub(super) fn high_watermarks(&self) -> MutexGuard<'_, HighWatermarks> {
-        self.high_watermarks.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.high_watermarks)
     }
 
     /// Writes and fsyncs all checkpoint entries of this log directory.

@@ -63,7 +63,7 @@ pub struct RepairCopies {
 
 impl RepairCopies {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ReplicaKey, RepairCopy>> {
-        self.copies.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.copies)
     }
 
     /// Applies `change` to the re-replication state of a lost replica, creating it if needed.

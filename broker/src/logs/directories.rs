@@ -92,7 +92,7 @@ impl Directories {
     }
 
     fn lock_lost(&self) -> MutexGuard<'_, BTreeMap<ReplicaKey, LostReplica>> {
-        self.lost.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.lost)
     }
 
     pub(super) fn lost(&self, key: ReplicaKey) -> Option<LostReplica> {
@@ -128,13 +128,13 @@ impl Directories {
     }
 
     pub(super) fn placement(&self) -> MutexGuard<'_, Placement> {
-        self.placement.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.placement)
     }
 
     /// Takes the lock that keeps replicas from moving between log directories. Take it before any
     /// other synchronous lock.
     pub fn hold_placement(&self) -> MutexGuard<'_, ()> {
-        self.moves.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.moves)
     }
 
     /// The index of the log directory that holds a replica's open log.

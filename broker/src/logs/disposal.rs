@@ -91,7 +91,7 @@ impl Disposer {
     }
 
     fn proofs(&self) -> MutexGuard<'_, Proofs> {
-        self.proofs.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.proofs)
     }
 
     /// The leader epoch of a partition's last unclean election.

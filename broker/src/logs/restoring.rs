@@ -44,7 +44,7 @@ impl Replacements {
     }
 
     fn staged(&self) -> MutexGuard<'_, Vec<Weak<Replacement>>> {
-        self.staged.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.staged)
     }
 
     pub fn stage(&self, replacement: Replacement) -> Arc<Replacement> {

@@ -190,7 +190,7 @@ impl StrayStore {
             });
             Mutex::new(entries.map(|entry| (entry.stray.id(), entry)).collect())
         };
-        self.entries.get_or_init(scan).lock().expect("no panic under this lock")
+        locks::strict::lock(self.entries.get_or_init(scan))
     }
 
     /// Lists the strays (logs that are kept but not served), except those that were removed by

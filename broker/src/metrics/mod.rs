@@ -6,7 +6,7 @@ mod requests;
 mod traffic;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use security::AuditLog;
 use telemetry::{Counter, LogLimit};
@@ -52,11 +52,11 @@ pub struct Connections {
 impl Metrics {
     /// Returns the counters of a listener, and creates them on first use.
     pub fn listener(&self, name: &Arc<str>) -> Arc<Connections> {
-        let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = locks::lock(&self.listeners);
         listeners.entry(name.clone()).or_default().clone()
     }
 
     pub fn listeners(&self) -> BTreeMap<Arc<str>, Arc<Connections>> {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locks::lock(&self.listeners).clone()
     }
 }

@@ -1,7 +1,7 @@
 //! Incoming and outgoing traffic by topic (`kafka_server_brokertopicmetrics_*`).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use telemetry::{Counter, Kind, Page};
 
@@ -60,7 +60,7 @@ pub struct Topics {
 impl Topics {
     /// Returns the counters of a topic, for a replica that is being opened.
     pub fn of(&self, topic: &Arc<str>) -> Arc<Traffic> {
-        let mut hosted = self.hosted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosted = locks::lock(&self.hosted);
         hosted.entry(topic.clone()).or_default().clone()
     }
 
@@ -72,7 +72,7 @@ impl Topics {
     /// Returns the hosted topics, after merging the counters of topics without a remaining replica
     /// into `other`.
     fn hosted(&self) -> BTreeMap<Arc<str>, Arc<Traffic>> {
-        let mut hosted = self.hosted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosted = locks::lock(&self.hosted);
         hosted.retain(|_, traffic| {
             let used = Arc::strong_count(traffic) > 1;
             if !used {

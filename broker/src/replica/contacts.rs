@@ -2,7 +2,7 @@
 //! omit idle partitions, so a partition alone cannot tell whether its followers are alive.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use metadata::BrokerId;
 
@@ -47,6 +47,6 @@ impl Contacts {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, Contact>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.0)
     }
 }

@@ -244,7 +244,7 @@ impl FetchSessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, SessionCache<(Owner, Shared)>> {
-        self.0.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.0)
     }
 }
 

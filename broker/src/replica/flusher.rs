@@ -77,6 +77,6 @@ impl Flusher {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.0)
     }
 }

@@ -56,7 +56,7 @@ impl Halts {
     }
 
     fn lock(&self) -> MutexGuard<'_, Registry> {
-        self.registry.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.registry)
     }
 
     /// Returns the followers that are still halted (not fetching, to avoid truncating committed
@@ -93,7 +93,7 @@ impl Halts {
     /// Resumes a follower that stopped fetching to avoid a truncation: copies the records that its
     /// leader lacks to a separate, unserved log, and then truncates. Blocks the calling thread.
     pub(super) fn resume(&self, logs: &LogManager, partition: &Partition) -> Result<(), HaltError> {
-        let _copying = self.copying.lock().expect("no panic under this lock");
+        let _copying = locks::strict::lock(&self.copying);
         let halt = partition.halt().ok_or(HaltError::NotHalted)?;
         let planned = partition
             .with_log(|log, high_watermark| (log.plan_suffix_copy(halt.offset), high_watermark));

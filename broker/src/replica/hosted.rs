@@ -37,15 +37,15 @@ pub(super) struct Hosted {
 
 impl Hosted {
     fn read(&self) -> RwLockReadGuard<'_, Open> {
-        self.open.read().expect("no panic under this lock")
+        locks::strict::read(&self.open)
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Open> {
-        self.open.write().expect("no panic under this lock")
+        locks::strict::write(&self.open)
     }
 
     fn lock_offline(&self) -> MutexGuard<'_, OfflineReplicas> {
-        self.offline.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.offline)
     }
 
     pub(super) fn get(&self, key: ReplicaKey) -> Option<Arc<Partition>> {

@@ -62,7 +62,7 @@ impl DirectoryMoves {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.queue)
     }
 
     fn is_in(&self, key: ReplicaKey, directory: usize) -> bool {

@@ -55,7 +55,7 @@ impl LocalStates {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<ReplicaKey>> {
-        self.changed.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.changed)
     }
 
     /// Whether a replica is online, read-only or offline, given the `full` log directories. `None`

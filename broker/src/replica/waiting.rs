@@ -41,7 +41,7 @@ impl Completion {
     /// that no more partitions will be added.
     pub fn settle(&self, slot: Option<usize>, outcome: Result<(), ReplicaError>) {
         if let Some(slot) = slot {
-            self.outcomes.lock().expect("no panic under this lock")[slot] = Some(outcome);
+            locks::strict::lock(&self.outcomes)[slot] = Some(outcome);
         }
         if self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.done.notify_one();
@@ -56,7 +56,7 @@ impl Completion {
 
     /// The result of the request's partition at index `slot`, or `None` while it is pending.
     pub fn outcome(&self, slot: usize) -> Option<Result<(), ReplicaError>> {
-        self.outcomes.lock().expect("no panic under this lock")[slot].clone()
+        locks::strict::lock(&self.outcomes)[slot].clone()
     }
 }
 
@@ -69,7 +69,7 @@ pub struct Signal {
 
 impl Signal {
     pub(super) fn mark(&self, index: u32) {
-        self.moved.lock().expect("no panic under this lock").push(index);
+        locks::strict::lock(&self.moved).push(index);
     }
 
     pub(super) fn wake(&self) {
@@ -78,7 +78,7 @@ impl Signal {
 
     /// Returns the indexes of the partitions that changed since the last call.
     pub fn take(&self) -> Vec<u32> {
-        std::mem::take(&mut *self.moved.lock().expect("no panic under this lock"))
+        std::mem::take(&mut *locks::strict::lock(&self.moved))
     }
 
     pub async fn notified(&self) {

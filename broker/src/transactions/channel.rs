@@ -84,12 +84,7 @@ impl<R: Batched> Channel<R> {
             }
             sender
         };
-        self.queues
-            .lock()
-            .expect("no panic under this lock")
-            .entry(to)
-            .or_insert_with(start)
-            .clone()
+        locks::strict::lock(&self.queues).entry(to).or_insert_with(start).clone()
     }
 }
 

@@ -33,8 +33,7 @@ impl MarkerFence {
         led_since_ms: Option<i64>,
         now_ms: i64,
     ) -> bool {
-        let previous =
-            self.0.lock().expect("no panic under this lock").insert(sender, (connection, now_ms));
+        let previous = locks::strict::lock(&self.0).insert(sender, (connection, now_ms));
         led_since_ms.is_none_or(|led_since_ms| {
             previous.is_some_and(|(address, at_ms)| address == connection && at_ms > led_since_ms)
         })

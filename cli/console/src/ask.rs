@@ -1,7 +1,7 @@
 //! Read-only queries from the web page, and their JSON responses.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -143,9 +143,7 @@ impl Observer {
             Question::Record { topic, partition, offset, isolation } => {
                 to_value(read_one(self, &topic, partition, offset, isolation).await?)?
             }
-            Question::Mode => {
-                to_value(&*self.switching.lock().unwrap_or_else(PoisonError::into_inner))?
-            }
+            Question::Mode => to_value(&*locks::lock(&self.switching))?,
             Question::Groups => to_value(self.known().group_list())?,
             Question::Group { name } => {
                 let group: Group = self.client().await?.describe_group(&name).await?;

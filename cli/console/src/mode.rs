@@ -3,7 +3,6 @@
 //! Runs `janus mode switch`, so that there is one implementation with one set of checks.
 
 use std::process::Stdio;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -58,7 +57,7 @@ impl Observer {
     }
 
     fn note_switch(&self, change: impl FnOnce(&mut Option<Switching>)) {
-        change(&mut self.switching.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut locks::lock(&self.switching));
     }
 }
 

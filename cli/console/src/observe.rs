@@ -5,7 +5,7 @@
 //! seconds.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -113,7 +113,7 @@ impl Observer {
 
     /// Publishes a JSON snapshot of the `janus demo` shop (a `demo::Picture`) to the web page.
     pub fn show_shop(&self, picture: Value) {
-        *self.shop.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(picture));
+        *locks::lock(&self.shop) = Some(Arc::new(picture));
     }
 
     /// Polls the cluster until the future is dropped.
@@ -132,7 +132,7 @@ impl Observer {
 
     /// Locks the current cluster state.
     pub(crate) fn known(&self) -> MutexGuard<'_, Watch> {
-        self.watch.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.watch)
     }
 
     fn apply(&self, observation: Observation) {
@@ -157,7 +157,7 @@ impl Observer {
     async fn publish(&self) {
         loop {
             let mut view = self.known().view(now_ms());
-            view.shop = self.shop.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            view.shop = locks::lock(&self.shop).clone();
             if let Some(network) = self.local.as_ref().and_then(LocalCluster::network) {
                 for broker in &mut view.brokers {
                     broker.cut_off = network.is_isolated(&ServerId::broker(broker.id));

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ::client::Bootstrap;
@@ -114,7 +114,7 @@ impl<C: Send + 'static> Group<C> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.state)
     }
 
     /// Calls `look` with the current state of the group's event processor.
@@ -179,7 +179,7 @@ struct Member<C> {
 
 impl<C> Member<C> {
     fn run(self) {
-        let state = || self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = || locks::lock(&self.state);
         while !self.setting.stop.load(Ordering::Relaxed) {
             match self.consumer.poll(Duration::from_millis(100)) {
                 // Refresh the assigned partition count, because an empty poll may have handled a
@@ -199,7 +199,7 @@ impl<C> Member<C> {
         let second = self.setting.clock.now_us() / 1_000_000;
         let published: Option<Published> =
             message.payload().and_then(|bytes| serde_json::from_slice(bytes).ok());
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = locks::lock(&self.state);
         let state = &mut *state;
         let position = state.positions.entry((topic, message.partition())).or_default();
         if message.offset() < *position {

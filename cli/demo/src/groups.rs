@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lab::publisher::lock;
+use locks::lock;
 
 use crate::event::{Published, Topic};
 use crate::fraud::{Detector, Times};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use lab::publisher::lock;
+use locks::lock;
 use serde::Serialize;
 
 use crate::analytics::AnalyticsReport;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use ::client::Bootstrap;
 use anyhow::Context;
+use locks::lock;
 
 use lab::client;
-use lab::publisher::{Delivered, Outgoing, Publisher, Schedule, SharedGaps, Ticket, lock};
+use lab::publisher::{Delivered, Outgoing, Publisher, Schedule, SharedGaps, Ticket};
 
 use crate::event::{Published, Topic};
 use crate::input::Replay;

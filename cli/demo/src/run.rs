@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use ::client::Bootstrap;
 use ::client::words::plural;
 use anyhow::{Context, ensure};
+use locks::lock;
 use rdkafka::Message;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -18,7 +19,7 @@ use tokio::task::JoinSet;
 use lab::client::{self, Settings};
 use lab::final_read::{self, Extent, ReadEnd};
 use lab::gap::{Gaps, PhaseGap};
-use lab::publisher::{RunClock, Schedule, SharedGaps, lock};
+use lab::publisher::{RunClock, Schedule, SharedGaps};
 
 use crate::event::{Published, Topic};
 use crate::fault::{FaultAction, FaultEvent, FaultOutcome, run_faults};

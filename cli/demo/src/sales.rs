@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use lab::publisher::lock;
+use locks::lock;
 use serde::Serialize;
 
 use crate::analytics::Analytics;

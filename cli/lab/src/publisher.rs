@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use locks::lock;
 use rdkafka::ClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -120,12 +121,6 @@ type OnDelivery = Box<dyn Fn(Ticket, Delivered) + Send + Sync>;
 
 /// The stall measurements of a run, shared by all its producers.
 pub type SharedGaps = Arc<Mutex<Gaps>>;
-
-/// Locks a mutex, ignoring poisoning. This is safe only if no holder of the lock can panic halfway
-/// through an update.
-pub fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
 
 struct Deliveries {
     clock: RunClock,

@@ -4,7 +4,7 @@
 use std::io::{IsTerminal, Stderr};
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -282,12 +282,12 @@ async fn kill(
         cluster.kill(*id).await?;
     }
     let names: Vec<String> = ids.iter().map(ServerId::to_string).collect();
-    dead.lock().unwrap_or_else(PoisonError::into_inner).extend(ids);
+    locks::lock(&dead).extend(ids);
     Ok(format!("killed {} (SIGKILL)", names.join(", ")))
 }
 
 async fn revive(cluster: LocalCluster, dead: Arc<Mutex<Vec<ServerId>>>) -> Result<String> {
-    let ids = std::mem::take(&mut *dead.lock().unwrap_or_else(PoisonError::into_inner));
+    let ids = std::mem::take(&mut *locks::lock(&dead));
     for id in &ids {
         cluster.start(*id).await?;
     }

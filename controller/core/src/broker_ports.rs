@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use imbl::OrdMap;
@@ -112,6 +112,6 @@ impl BrokerPorts {
     }
 
     fn reached(&self) -> MutexGuard<'_, BTreeSet<Port>> {
-        self.reached.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.reached)
     }
 }

@@ -6,7 +6,7 @@
 //! active controller.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use futures::future::join_all;
 use mutants::Mutant;
@@ -162,6 +162,6 @@ impl Builds {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Server, (Uuid, Build)>> {
-        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.reported)
     }
 }

@@ -2,7 +2,7 @@
 //! and lets the controller's event loop and its gRPC service share it.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use metadata::healing::{Healer, Obstacle, Options, Status, Usage, UsageRequest};
@@ -70,6 +70,6 @@ impl Healing {
     }
 
     fn lock(&self) -> MutexGuard<'_, Healer> {
-        self.healer.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.healer)
     }
 }

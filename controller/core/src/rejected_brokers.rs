@@ -5,7 +5,7 @@
 //! a duplicate. It then stays rejected, so that it cannot take the id when that broker restarts.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -115,7 +115,7 @@ impl RejectedBrokers {
     }
 
     fn current(&self, now: Instant) -> MutexGuard<'_, Rejections> {
-        let mut rejections = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rejections = locks::lock(&self.rejections);
         rejections.retain(|_, it| now - it.last < EXPIRY);
         rejections
     }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use futures::Stream;
@@ -164,7 +164,7 @@ impl Publication {
 
     /// Caches a committed image, so that brokers that have it need only a delta.
     pub fn remember(&self, snapshot: Snapshot) {
-        let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = locks::lock(&self.ring);
         if ring.len() == RING_IMAGES {
             ring.pop_front();
         }
@@ -173,7 +173,7 @@ impl Publication {
 
     /// The newest image that this controller has seen, whether or not it is active.
     pub fn newest(&self) -> Option<Snapshot> {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = locks::lock(&self.ring);
         ring.iter().max_by_key(|it| (it.epoch, it.offset)).cloned()
     }
 
@@ -194,7 +194,7 @@ impl Publication {
 
     /// Looks up the cached image at the position that a server reports.
     pub(crate) fn find(&self, generation: u32, offset: Offset) -> Option<Snapshot> {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = locks::lock(&self.ring);
         ring.iter().rev().find(|it| it.state() == (generation, offset)).cloned()
     }
 

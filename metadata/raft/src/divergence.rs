@@ -3,7 +3,7 @@
 //! Such a leader can be elected only by voters that have lost data, as when they are restored from
 //! backups. openraft assumes that this never happens: it panics, or joins the two logs.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use metadata::identity::{Conflict, ConflictKind};
 use openraft::async_runtime::WatchReceiver;
@@ -53,7 +53,7 @@ impl DivergenceCheck {
             id.leader_id.term
         ));
         let status = Status::data_loss(conflict.to_string());
-        let mut rejected = self.rejected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rejected = locks::lock(&self.rejected);
         if rejected.as_ref().is_none_or(|(before, _)| *before < term) {
             *rejected = Some((term, conflict));
         }
@@ -63,7 +63,7 @@ impl DivergenceCheck {
     /// How the current raft leader's log diverges from this voter's committed entries, if it does.
     pub(crate) fn conflict(&self) -> Option<Conflict> {
         let current = self.raft.metrics().borrow_watched().current_term;
-        let rejected = self.rejected.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let rejected = locks::lock(&self.rejected).clone();
         rejected.filter(|(term, _)| *term >= current).map(|(_, conflict)| conflict)
     }
 }

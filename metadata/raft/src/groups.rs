@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use futures::Stream;
 use grpc::auth::{Guard, Role, Secret};
@@ -28,7 +28,7 @@ pub struct Groups(Arc<Mutex<BTreeMap<Uuid, Weak<RaftService>>>>);
 impl Groups {
     /// Routes the requests for `group` to `service` from now on.
     pub(crate) fn add(&self, group: Uuid, service: &Arc<RaftService>) {
-        let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = locks::lock(&self.0);
         groups.retain(|_, service| service.strong_count() > 0);
         groups.insert(group, Arc::downgrade(service));
     }
@@ -55,7 +55,7 @@ impl Groups {
                 })?
             }
         };
-        let groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let groups = locks::lock(&self.0);
         let missing = || Status::unavailable(format!("raft group {group} {NOT_OPEN}"));
         groups.get(&group).and_then(Weak::upgrade).ok_or_else(missing)
     }

@@ -93,7 +93,7 @@ pub(crate) struct SharedState {
 
 impl SharedState {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics while holding it")
+        locks::strict::lock(&self.state)
     }
 
     pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
@@ -108,12 +108,12 @@ impl SharedState {
 
     /// The recent images and their offsets, oldest first.
     pub(crate) fn recent(&self) -> Vec<(Offset, ClusterImage)> {
-        let recent = self.recent.lock().expect("nothing panics while holding it");
+        let recent = locks::strict::lock(&self.recent);
         recent.iter().cloned().collect()
     }
 
     fn remember(&self, offset: Offset, image: ClusterImage) {
-        let mut recent = self.recent.lock().expect("nothing panics while holding it");
+        let mut recent = locks::strict::lock(&self.recent);
         if recent.len() == RECENT_IMAGES {
             recent.pop_front();
         }
@@ -153,14 +153,14 @@ struct Latest(Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>);
 
 impl Latest {
     fn set(&self, meta: SnapshotMeta, file: SnapshotFile) {
-        let mut latest = self.0.lock().expect("nothing panics while holding it");
+        let mut latest = locks::strict::lock(&self.0);
         if latest.as_ref().is_none_or(|(before, _)| before.last_log_id <= meta.last_log_id) {
             *latest = Some((meta, file));
         }
     }
 
     fn get(&self) -> Option<MachineSnapshot> {
-        let latest = self.0.lock().expect("nothing panics while holding it");
+        let latest = locks::strict::lock(&self.0);
         latest.clone().map(|(meta, snapshot)| Snapshot { meta, snapshot })
     }
 }

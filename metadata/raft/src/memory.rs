@@ -85,7 +85,7 @@ impl MemoryDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
-        self.contents.lock().expect("nothing panics while holding it")
+        locks::strict::lock(&self.contents)
     }
 }
 

@@ -113,7 +113,7 @@ impl Links {
         let reply = within(self.timing.election_timeout, self.client(channel).hello(frame)).await;
         let responded = reply.is_ok_and(|it| self.identity.check(it.get_ref()).ok() == Some(to));
         if !responded {
-            self.channels.lock().expect("nothing panics while holding it").remove(address);
+            locks::strict::lock(&self.channels).remove(address);
         }
         responded
     }
@@ -160,7 +160,7 @@ impl Links {
             // this raft group open may be the wrong server.
             _ => {}
         }
-        self.channels.lock().expect("nothing panics while holding it").remove(address);
+        locks::strict::lock(&self.channels).remove(address);
     }
 
     fn client(&self, channel: Channel) -> Client {
@@ -170,7 +170,7 @@ impl Links {
     }
 
     fn shared_channel(&self, address: &str) -> Result<Channel, Status> {
-        let mut channels = self.channels.lock().expect("nothing panics while holding it");
+        let mut channels = locks::strict::lock(&self.channels);
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }

@@ -10,7 +10,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use async_trait::async_trait;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -78,24 +78,24 @@ impl Rocks {
     }
 
     fn sync_blocking(&self) -> io::Result<()> {
-        let open = self.0.read().expect("close does not panic");
+        let open = locks::strict::read(&self.0);
         let Locked { db, checkpoint, .. } = open.as_ref().ok_or_else(closed)?;
         // Read the write position to checkpoint before flushing the WAL, because the flush may not
         // cover later writes.
         let point = sync_point(db).map_err(|error| io_error(db, error))?;
         db.flush_wal(true).map_err(|error| io_error(db, error))?;
-        checkpoint.lock().unwrap_or_else(PoisonError::into_inner).advance(point)
+        locks::lock(&checkpoint).advance(point)
     }
 
     fn close_blocking(&self) {
-        let Some(open) = self.0.write().expect("readers do not panic").take() else { return };
-        if let Err(error) = open.checkpoint.lock().unwrap_or_else(PoisonError::into_inner).sync() {
+        let Some(open) = locks::strict::write(&self.0).take() else { return };
+        if let Err(error) = locks::lock(&open.checkpoint).sync() {
             tracing::warn!("Failed to sync the checkpoint of the raft log: {error}");
         }
     }
 
     fn with<T>(&self, run: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> io::Result<T> {
-        let open = self.0.read().expect("close does not panic");
+        let open = locks::strict::read(&self.0);
         let db = &open.as_ref().ok_or_else(closed)?.db;
         run(db).map_err(|error| io_error(db, error))
     }

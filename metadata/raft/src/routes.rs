@@ -68,6 +68,6 @@ impl Routes {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeKey, Route>> {
-        self.0.lock().expect("nothing panics while holding it")
+        locks::strict::lock(&self.0)
     }
 }

@@ -194,7 +194,7 @@ impl Service for RaftService {
                 });
                 request
                     .map_err(|status| {
-                        *end_status.lock().expect("nothing panics while holding it") = Some(status);
+                        *locks::strict::lock(&end_status) = Some(status);
                     })
                     .ok()
                     .map(|request| (request, frames))
@@ -218,10 +218,7 @@ impl Service for RaftService {
         let responses = heartbeat
             .chain(appended)
             .map(move |reply| Ok(identity.frame(Receiver::Exactly(from), &reply?)));
-        let reason =
-            stream::once(
-                async move { ended.lock().expect("nothing panics while holding it").take() },
-            )
+        let reason = stream::once(async move { locks::strict::lock(&ended).take() })
             .filter_map(|status| async move { status.map(Err) });
         Ok(Response::new(Box::pin(responses.chain(reason))))
     }

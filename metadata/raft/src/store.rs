@@ -257,7 +257,7 @@ impl RaftStore {
     /// Closing continues if this future is dropped, because a partly closed store could not be
     /// closed again.
     pub async fn close(&self) {
-        self.tasks.lock().expect("nothing panics while holding it").abort_all();
+        locks::strict::lock(&self.tasks).abort_all();
         let (raft, database) = (self.raft.clone(), self.database.clone());
         let thread = self.thread.clone();
         let closing = tokio::spawn(async move {

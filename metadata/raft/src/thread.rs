@@ -47,7 +47,7 @@ impl RaftThread {
     }
 
     fn runtime(&self) -> MutexGuard<'_, Option<Runtime>> {
-        self.0.lock().expect("nothing panics while holding it")
+        locks::strict::lock(&self.0)
     }
 }
 

@@ -6,7 +6,7 @@
 //! leader needs no ticks, because this module triggers its heartbeats. Candidates, and followers
 //! without a leader, always tick.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use openraft::ServerState;
@@ -22,13 +22,13 @@ pub(crate) struct LeaderContact(Mutex<Option<(NodeKey, Instant)>>);
 impl LeaderContact {
     /// Records that a message from `from` was accepted.
     pub(crate) fn record(&self, from: NodeKey) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((from, Instant::now()));
+        *locks::lock(&self.0) = Some((from, Instant::now()));
     }
 
     /// The time since the last message from `leader`, or `None` if the last message came from
     /// another controller.
     fn time_since(&self, leader: NodeKey) -> Option<Duration> {
-        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *locks::lock(&self.0);
         last.filter(|(from, _)| *from == leader).map(|(_, at)| at.elapsed())
     }
 }

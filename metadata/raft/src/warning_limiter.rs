@@ -16,7 +16,7 @@ pub(crate) struct WarningLimiter(Mutex<Vec<(String, Instant)>>);
 impl WarningLimiter {
     pub(crate) fn report(&self, message: String) {
         let now = Instant::now();
-        let mut logged = self.0.lock().expect("nothing panics while holding it");
+        let mut logged = locks::strict::lock(&self.0);
         logged.retain(|(_, at)| now.duration_since(*at) < REPEAT_AFTER);
         if logged.len() < DISTINCT_MAX && logged.iter().all(|(before, _)| *before != message) {
             tracing::warn!("{message}");

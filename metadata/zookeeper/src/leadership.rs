@@ -192,7 +192,7 @@ impl ElectionState {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        locks::strict::lock(&self.state)
     }
 }
 

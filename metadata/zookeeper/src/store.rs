@@ -270,7 +270,7 @@ impl ZooKeeperStore {
                 "ZooKeeper did not respond; this controller's ephemeral znodes will be removed when its session expires"
             );
         }
-        self.tasks.lock().expect("nothing panics while holding it").abort_all();
+        locks::strict::lock(&self.tasks).abort_all();
         self.state.end_session();
     }
 

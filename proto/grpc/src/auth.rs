@@ -5,7 +5,7 @@
 //! knew the secret and names who it speaks for; without TLS, anyone who can read the traffic
 //! can replay it until the secret is rotated.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -62,7 +62,7 @@ impl Admission {
     /// Whether the connection is authenticated. Becomes false when a rotation removes the cluster
     /// secret that the peer authenticated with.
     pub fn is_given(&self) -> bool {
-        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*locks::lock(&self.0) {
             Admitted::No => false,
             Admitted::WithoutSecret => true,
             Admitted::With(proof) => !proof.is_retired(),
@@ -171,7 +171,7 @@ impl Interceptor for Guard {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let admitted = self.admit(&mut request)?;
         if let Some(Admission(given)) = request.extensions().get() {
-            *given.lock().unwrap_or_else(PoisonError::into_inner) = admitted;
+            *locks::lock(&given) = admitted;
         }
         Ok(request)
     }

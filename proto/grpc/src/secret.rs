@@ -7,7 +7,7 @@
 //! nothing else. Tokens signed with another encoding of the same text are accepted too.
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
+use std::sync::{Arc, RwLock, RwLockReadGuard, Weak};
 use std::{fmt, io};
 
 /// The minimum length of the cluster secret. A shorter one could be guessed.
@@ -72,7 +72,7 @@ impl Secret {
     /// Reads the files again and returns whether they changed. After an error the previous secrets stay in use.
     pub fn reload(&self, path: &Path) -> Result<bool, SecretError> {
         let next = read_keys(path)?;
-        let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = locks::write(&self.keys);
         let changed = *keys != next;
         // Keep the existing `Arc` of an unchanged key. Authenticated connections hold a weak
         // reference to their key (`Proof`), and would be closed if it were dropped.
@@ -92,7 +92,7 @@ impl Secret {
     }
 
     fn keys(&self) -> RwLockReadGuard<'_, Vec<Key>> {
-        self.keys.read().unwrap_or_else(PoisonError::into_inner)
+        locks::read(&self.keys)
     }
 }
 

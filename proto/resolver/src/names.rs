@@ -132,7 +132,7 @@ impl Names {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Name>>> {
-        self.names.lock().expect("no panic under this lock")
+        locks::strict::lock(&self.names)
     }
 }
 

@@ -2,7 +2,7 @@
 //! unsigned claims.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use serde_json::{Value, json};
@@ -52,7 +52,7 @@ impl Tokens {
     /// Returns the cached token, and refreshes it after half of its lifetime. Keeps using the old
     /// one while the provider is unavailable.
     pub(crate) fn get(&self, now_ms: i64, fetch: Fetch) -> Result<Token, Error> {
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = locks::lock(&self.cached);
         let token = match cached.take().filter(|(token, _)| now_ms < token.expires_ms) {
             Some(fresh) if now_ms < fresh.1 => return Ok(cached.insert(fresh).0.clone()),
             Some((previous, _)) => self.obtain(now_ms, fetch).unwrap_or(previous),

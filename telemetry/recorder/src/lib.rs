@@ -7,7 +7,7 @@ mod describe;
 mod event;
 mod log;
 
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 pub use event::{
@@ -32,7 +32,7 @@ pub fn read(after: Cursor, scopes: &[Scope]) -> Page {
 }
 
 fn log() -> MutexGuard<'static, Log> {
-    LOG.lock().unwrap_or_else(PoisonError::into_inner)
+    locks::lock(&LOG)
 }
 
 fn uptime_us() -> u64 {

@@ -91,7 +91,7 @@ impl Server {
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        locks::lock(&self.shared)
     }
 }
 

@@ -270,8 +270,8 @@ impl Campaign {
                 played = played.compared_with(&self.run_seed(worker, seed)?, seed);
             }
             done.fetch_add(1, Relaxed);
-            coverage.lock().expect(NO_PANIC).add(&played.text);
-            let mut failed = failed.lock().expect(NO_PANIC);
+            locks::strict::lock(&coverage).add(&played.text);
+            let mut failed = locks::strict::lock(&failed);
             if !played.passed {
                 print!("{}", played.text);
                 let file = options.keep.join(format!("{}-{seed}.txt", played.kind()));
@@ -365,7 +365,7 @@ impl Campaign {
                 let error = format!("{count} seeds fail without a mutant; run `simulation seeds`");
                 return if count < self.max_failures { Ok(true) } else { Err(error) };
             }
-            found.lock().expect(NO_PANIC).push((seed, RunResult { passed, text }.headline()));
+            locks::strict::lock(&found).push((seed, RunResult { passed, text }.headline()));
             Ok(false)
         })?;
         Ok(found.into_inner().expect(NO_PANIC).into_iter().min())

@@ -56,13 +56,13 @@ pub fn expect_raft_assertions() {
 
 /// The first error that a broker logged about inconsistent metadata from a controller.
 pub fn wrong_metadata() -> Option<String> {
-    WRONG_METADATA.lock().expect("nothing panics while it holds the lock").clone()
+    locks::strict::lock(&WRONG_METADATA).clone()
 }
 
 /// The partitions, as `TOPIC-INDEX`, for which a broker has logged since the last call that a
 /// follower stopped replicating to keep committed records.
 pub fn take_halted() -> Vec<String> {
-    std::mem::take(&mut HALTED.lock().expect("nothing panics while it holds the lock"))
+    std::mem::take(&mut locks::strict::lock(&HALTED))
 }
 
 /// Captures the log lines for [`wrong_metadata`] and [`take_halted`].
@@ -74,12 +74,9 @@ impl<S: Subscriber> Layer<S> for Listener {
         event.record(&mut said);
         if event.metadata().target() == HALTS {
             let partition = said.0.split_once(": stopped replicating").map(|it| it.0.to_owned());
-            return HALTED
-                .lock()
-                .expect("nothing panics while it holds the lock")
-                .extend(partition);
+            return locks::strict::lock(&HALTED).extend(partition);
         }
-        let mut first = WRONG_METADATA.lock().expect("nothing panics while it holds the lock");
+        let mut first = locks::strict::lock(&WRONG_METADATA);
         first.get_or_insert(said.0);
     }
 }

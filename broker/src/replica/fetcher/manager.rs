@@ -58,7 +58,7 @@ impl Fetchers {
         let per_leader = self.per_leader.load(Ordering::Relaxed);
         let mut changes: BTreeMap<FetcherId, Vec<Change>> = BTreeMap::new();
         {
-            let mut assigned = self.assigned.lock().expect("no panic under this lock");
+            let mut assigned = locks::strict::lock(&self.assigned);
             for Assignment { partition, leader } in assignments {
                 let key = (partition.topic_id, partition.id.partition);
                 let fetcher = leader.map(|(leader, _)| (leader, number(key, per_leader)));
@@ -82,7 +82,7 @@ impl Fetchers {
 
     async fn send(&self, fetcher: FetcherId, changes: Vec<Change>) {
         let sender = {
-            let mut running = self.running.lock().expect("no panic under this lock");
+            let mut running = locks::strict::lock(&self.running);
             running
                 .entry(fetcher)
                 .or_insert_with(|| {

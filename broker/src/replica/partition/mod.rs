@@ -162,7 +162,7 @@ impl Partition {
         switch: impl FnOnce(&mut Log, i64) -> Result<HighWatermarkSlot, E>,
     ) -> Option<Result<(), E>> {
         let State { log, replica, slot, halt: None, .. } = &mut *self.lock() else { return None };
-        *self.checkpointed.lock().expect("no panic under this lock") = None;
+        *locks::strict::lock(&self.checkpointed) = None;
         Some(switch(log.as_mut()?, replica.high_watermark()).map(|new| *slot = Some(new)))
     }
 
@@ -185,7 +185,7 @@ impl Partition {
         if let Ok(state) = self.state.try_lock() {
             return state;
         }
-        self.disks.wait(|| self.state.lock()).expect("no panic under this lock")
+        self.disks.wait(|| locks::strict::lock(&self.state))
     }
 
     /// Applies the leader and ISR that the controller has committed.
@@ -378,8 +378,7 @@ impl Partition {
         let log = state.log.as_ref()?;
         let now = CheckpointOffsets::of(log, state.replica.high_watermark());
         let truncations = log.corrects_checkpoints();
-        let has_changed =
-            self.checkpointed.lock().expect("no panic under this lock").replace(now) != Some(now);
+        let has_changed = locks::strict::lock(&self.checkpointed).replace(now) != Some(now);
         let has_work = truncations.is_some() || has_changed || log.has_retired_files();
         let idle = log.is_fully_flushed() && !has_work;
         self.idle.disk.store(idle, Ordering::Relaxed);

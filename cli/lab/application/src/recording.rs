@@ -1,7 +1,7 @@
 //! Collects the events of an application's run in memory, up to a size limit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Instant, UNIX_EPOCH};
 
 use crate::event::{Entry, Event, Expectations, History, Partition};
@@ -189,7 +189,7 @@ impl Recording {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.state)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::publisher::lock;
 use history::{Action, History, Operation, Outcome, Send};
+use locks::lock;
 
 use super::Run;
 use super::payload::{producer_of, value_of};

@@ -33,13 +33,14 @@ use std::time::{Duration, Instant};
 
 use ::client::Bootstrap;
 use anyhow::{Context, bail, ensure};
+use locks::lock;
 use serde::Serialize;
 use tokio::task::JoinHandle;
 
 use crate::client::{self, Settings, Topic};
 use crate::final_read::{Extent, ReadEnd};
 use crate::gap::{Gaps, PhaseGap};
-use crate::publisher::{RunClock, SharedGaps, lock};
+use crate::publisher::{RunClock, SharedGaps};
 use history::{Action, FinalRead, History, Key, Verdict};
 
 pub use evidence::Acknowledgement;

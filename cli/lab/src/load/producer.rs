@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::bail;
+use locks::lock;
 
 use crate::client;
-use crate::publisher::{Delivered, Outgoing, Publisher, Schedule, Ticket, lock};
+use crate::publisher::{Delivered, Outgoing, Publisher, Schedule, Ticket};
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
 use super::payload::{encode, producer_of, value_of};

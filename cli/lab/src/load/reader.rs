@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use locks::lock;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
 
 use crate::client;
-use crate::publisher::{RunClock, lock};
+use crate::publisher::RunClock;
 use history::{Action, Key, Operation, Outcome, Poll};
 
 use super::commits::OrderedCommits;

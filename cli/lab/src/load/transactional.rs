@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use locks::lock;
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 
@@ -18,7 +19,7 @@ use super::payload::{encode, producer_of, value_of};
 use super::settings::{self, TRANSACTION_TIMEOUT, transactional_id};
 use super::{LoadOptions, Run};
 use crate::client;
-use crate::publisher::{Schedule, lock};
+use crate::publisher::Schedule;
 use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 
 /// The timeout of one blocking librdkafka call. It is short, so that an interrupted run exits soon.

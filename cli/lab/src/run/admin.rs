@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Bootstrap, Change, Client, Resource};
+use locks::lock;
 use tokio::task::JoinSet;
 
 use crate::experiment::Topology;
 use crate::gap::{Gaps, Silence};
-use crate::publisher::{RunClock, lock};
+use crate::publisher::RunClock;
 
 /// The shortest interval between requests, regardless of how many are in flight.
 const INTERVAL_US: u64 = 50_000;

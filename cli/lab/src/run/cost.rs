@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cluster::Role;
+use locks::lock;
 use tokio::task::JoinSet;
 
 use super::cycle::{Cost, Share, Unobserved};
-use crate::publisher::lock;
 use crate::system::System;
 
 /// The sampling interval. It bounds the usage that is missed when a process exits between samples.

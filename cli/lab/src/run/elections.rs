@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster::Role;
+use locks::lock;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::inject::Injected;
 use crate::experiment::Experiment;
-use crate::publisher::lock;
 use crate::system::System;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use client::words::plural;
 use cluster::{BadDisk, Role, ServerId, WallClock};
 use futures::future::try_join_all;
+use locks::lock;
 use rand::rngs::StdRng;
 use rand::seq::index;
 use rand::{RngExt, SeedableRng};
@@ -26,7 +27,7 @@ use super::switch::Switch;
 use super::targets::Targets;
 use crate::disk;
 use crate::experiment::{Act, Experiment, Fault, FaultTarget, Lasting};
-use crate::publisher::{RunClock, lock};
+use crate::publisher::RunClock;
 use crate::system::{Signal, System, first_signal};
 
 /// How long the cluster may take to become healthy after a server restarts.

@@ -9,9 +9,10 @@ use client::{Bootstrap, Client, Connection};
 use kafka::messages::metadata::MetadataRequestTopic;
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
 use kafka::messages::{MetadataRequest, OffsetFetchRequest};
+use locks::lock;
 use tokio::task::JoinSet;
 
-use crate::publisher::{RunClock, lock};
+use crate::publisher::RunClock;
 
 /// The interval between Metadata requests to one broker.
 const LEADERS_INTERVAL: Duration = Duration::from_millis(100);

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use client::Client;
 use cluster::{Mode, Role, ServerId};
 use critical_path::{Outage, Recorded};
+use locks::lock;
 use recorder::PartitionId;
 
 use super::admin::{Answers, Requests};
@@ -34,7 +35,6 @@ use crate::client::prompt_settings;
 use crate::experiment::{Experiment, Limits, Measure, Profile};
 use crate::gap::Silence;
 use crate::load::{Load, LoadOptions, LoadReport, Retention, settings};
-use crate::publisher::lock;
 use crate::system::System;
 use history::{FinalRead, History, Judgement};
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use application::event::Event;
 use application::{Process, Proxy, Recording};
+use locks::lock;
 use tokio::process::Command;
 
-use crate::publisher::lock;
 use crate::system::Signal;
 
 /// The time between SIGTERM and SIGKILL.

@@ -30,13 +30,13 @@ use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use client::{Bootstrap, Client, Credentials};
 use cluster::{Mode, Network, ServerId, Status};
+use locks::lock;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 
 use super::{Capabilities, Signal, System, Timeout};
 use crate::experiment::toml_error;
-use crate::publisher::lock;
 
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);

@@ -11,6 +11,7 @@ use cluster::{
     BadDisk, KafkaCluster, KafkaOptions, KafkaRelease, Mode, Network, Process, Role, ServerId,
     Status, WallClock, find_binaries, find_disk_faults,
 };
+use locks::lock;
 use rustix::process::Signal as Sent;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -21,7 +22,6 @@ use super::{
     Timeout, session_settings,
 };
 use crate::experiment::{Experiment, Timeouts, Topology};
-use crate::publisher::lock;
 
 /// How long a process may take to exit after SIGKILL or SIGTERM.
 const END_TIMEOUT: Duration = Duration::from_secs(60);

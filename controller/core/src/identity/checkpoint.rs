@@ -2,7 +2,7 @@
 //! that it has seen. After a restart, the summary reveals a wrong or outdated metadata store.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
@@ -104,7 +104,7 @@ impl CheckpointFile {
     }
 
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = locks::lock(&self.writing);
         atomic_file::write(&self.path(), bytes)
     }
 }

@@ -1,7 +1,7 @@
 //! Tracks whether the metadata store is consistent with the metadata that servers have seen before.
 //! The controller's tasks share this state.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -186,7 +186,7 @@ impl StoreGuard {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = locks::lock(&self.state);
         state.evidence.expire(Instant::now());
         state
     }

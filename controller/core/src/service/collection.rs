@@ -2,7 +2,7 @@
 //! only, because brokers resend them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use metadata::log_report::{LogReport, LogReports};
@@ -112,11 +112,11 @@ impl Collection {
     }
 
     fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.reports)
     }
 
     fn round(&self) -> MutexGuard<'_, Option<Round>> {
-        let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut round = locks::lock(&self.round);
         round.take_if(|it| it.until < Instant::now());
         round
     }

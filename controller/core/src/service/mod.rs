@@ -7,7 +7,7 @@ mod recovery;
 mod submit;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
@@ -101,7 +101,7 @@ impl BrokerLookups {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.at.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.at)
     }
 }
 

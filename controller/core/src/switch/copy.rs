@@ -9,7 +9,7 @@
 
 use std::future::pending;
 use std::pin::pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -464,7 +464,7 @@ impl Copy {
         }
         let offset: Offset = self.target.quorum.store().commit(self.epoch, &records).await?;
         records.iter().for_each(|record| copy.apply(record));
-        let mut written = self.target.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = locks::lock(&self.target.written);
         *written = Some((self.epoch, offset, copy));
         self.progress.take_over(generation);
         Step::Serving.reached(generation);

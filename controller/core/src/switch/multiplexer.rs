@@ -10,7 +10,7 @@ mod step;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -220,7 +220,7 @@ impl MetadataStore for StoreMultiplexer {
             let current = ControllerEpoch { generation: latest, term: 0 };
             return Err(CommitError::Fenced { ours: led, current });
         }
-        let written = home.written.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let written = locks::lock(&home.written).take();
         let (offset, image) = match written {
             Some((epoch, offset, image)) if epoch == led => (offset, image),
             _ => home.quorum.store().load().await?,

@@ -1,7 +1,7 @@
 //! The shared state of the current or most recent mode switch.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use metadata::switch::Confirmation;
 use metadata::{BrokerId, ModeRecord};
@@ -124,7 +124,7 @@ impl Progress {
     }
 
     pub(crate) fn report(&self) -> MutexGuard<'_, Report> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        locks::lock(&self.report)
     }
 
     /// Records that this controller has started serving from the target store of a mode switch. The

@@ -207,7 +207,7 @@ impl Metadata {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().expect("nothing panics while it holds the lock")
+        locks::strict::lock(&self.0)
     }
 }
 
@@ -402,7 +402,7 @@ struct WatchedStore {
 
 impl WatchedStore {
     fn view(&self) -> MutexGuard<'_, (Offset, ClusterImage)> {
-        self.view.lock().expect("nothing panics while it holds the lock")
+        locks::strict::lock(&self.view)
     }
 }
 

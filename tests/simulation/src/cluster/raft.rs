@@ -5,7 +5,7 @@
 //! ends. Snapshots are files.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use metadata::Uuid;
@@ -30,7 +30,7 @@ impl Logs {
     /// Discards a random part of the raft entries that a node's previous process left unsynced.
     /// Called when a process starts.
     pub fn restart(&self, node: NodeId) {
-        let disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let disks = locks::lock(&self.0);
         for (_, disk) in disks.range((node, Uuid::nil())..=(node, Uuid::max())) {
             disk.crash(|unsynced| {
                 kernel(|it| it.random.below(unsynced as u64 + 1)).unwrap_or_default() as usize
@@ -44,20 +44,20 @@ impl Logs {
 
     /// Copies the synced logs of a controller.
     pub fn backup(&self, node: NodeId) -> BTreeMap<Uuid, MemoryDisk> {
-        let disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let disks = locks::lock(&self.0);
         let own = disks.range((node, Uuid::nil())..=(node, Uuid::max()));
         own.map(|((_, group), disk)| (*group, disk.backup())).collect()
     }
 
     /// Replaces all logs of a stopped controller.
     pub fn restore(&self, node: NodeId, backup: &BTreeMap<Uuid, MemoryDisk>) {
-        let mut disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut disks = locks::lock(&self.0);
         disks.retain(|(owner, _), _| *owner != node);
         disks.extend(backup.iter().map(|(group, disk)| ((node, *group), disk.backup())));
     }
 
     fn disk(&self, node: NodeId, group: Uuid) -> MemoryDisk {
-        let mut disks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut disks = locks::lock(&self.0);
         let new = || MemoryDisk::new(move || sync_time(node));
         disks.entry((node, group)).or_insert_with(new).clone()
     }

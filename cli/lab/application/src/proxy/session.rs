@@ -10,10 +10,11 @@ use kafka::messages::{
     ProduceRequest, TxnOffsetCommitRequest,
 };
 use kafka::{ApiKey, DecodeError, Decoder, EncodeError, Message, Request, RequestHeader, Str};
+use locks::lock;
 use records::{BatchError, RecordIter};
 use uuid::Uuid;
 
-use super::{Shared, lock};
+use super::Shared;
 use crate::event::{Event, MESSAGE_BYTES_MAX, Partition, Produce, record_digest};
 
 const IN_FLIGHT_MAX: usize = 100_000;
