@@ -15,12 +15,19 @@ impl Cores {
     /// Gives half of the cores to the servers and half to the client. A single core is shared.
     pub(super) fn divide() -> Result<Self> {
         let all = sched_getaffinity(None).context("cannot read the CPU affinity")?;
-        let cores = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|it| all.is_set(*it)));
+        Ok(Self::divide_by(all, physical_core))
+    }
+
+    /// Orders the CPUs by their physical core before it divides them. Linux often numbers the
+    /// hardware threads of a core far apart, and the client would then slow the servers down.
+    fn divide_by(all: CpuSet, physical_core: impl Fn(usize) -> usize) -> Self {
+        let mut cores = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|it| all.is_set(*it)));
+        cores.sort_by_cached_key(|it| physical_core(*it));
         let (half, mut servers, mut client) =
             ((cores.len() / 2).max(1), CpuSet::new(), CpuSet::new());
         cores.iter().take(half).for_each(|it| client.set(*it));
         cores.iter().rev().take(half).for_each(|it| servers.set(*it));
-        Ok(Self { all, servers, client })
+        Self { all, servers, client }
     }
 
     pub(super) fn of_servers(&self) -> usize {
@@ -48,5 +55,28 @@ impl Cores {
         let result = work();
         sched_setaffinity(None, &self.all).context("cannot unpin the client")?;
         result
+    }
+}
+
+/// Identifies the physical core of `cpu` by its lowest-numbered hardware thread. Without topology
+/// information, every CPU counts as a core.
+fn physical_core(cpu: usize) -> usize {
+    let path = format!("/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");
+    let siblings = std::fs::read_to_string(path).unwrap_or_default();
+    siblings.trim().split([',', '-']).next().and_then(|it| it.parse().ok()).unwrap_or(cpu)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hardware_threads_of_a_core_stay_on_one_side() {
+        let mut all = CpuSet::new();
+        (0..8).for_each(|it| all.set(it));
+        let cores = Cores::divide_by(all, |cpu| cpu % 4);
+        let listed = |set: CpuSet| Vec::from_iter((0..8).filter(|it| set.is_set(*it)));
+        assert_eq!(listed(cores.client), [0, 1, 4, 5]);
+        assert_eq!(listed(cores.servers), [2, 3, 6, 7]);
     }
 }
