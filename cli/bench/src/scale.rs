@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use client::{Bootstrap, Client, NewTopic};
 use cluster::{LocalCluster, Mode, Role, ServerId, UpOptions, find_binaries};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
-use lab::report::median;
+use lab::report::{median, worst};
 use serde::Serialize;
 
 use crate::cluster::{Server, temporary_folder};
@@ -48,6 +48,10 @@ pub(crate) struct Scale {
     /// The time from killing a broker until the remaining brokers report a live leader for every
     /// partition, as the median of [`KILLS`] runs.
     new_leaders_s: f64,
+    /// The shortest and the longest of the times whose median is `new_leaders_s`.
+    new_leaders_range_s: [f64; 2],
+    /// The median CPU time of the ZooKeeper servers during a leader failover. `None` in raft mode.
+    zookeeper_failover_cpu_s: Option<f64>,
     /// The time from restarting the killed broker until every ISR is full. The median of [`KILLS`]
     /// runs.
     full_isrs_s: f64,
@@ -128,7 +132,8 @@ async fn measure(
     let idle_cpu_percent = percent(usage.servers_s + usage.zookeeper_s);
     let (janus_mb, zookeeper_mb) = memory_mb(&servers)?;
     let memory_mb = janus_mb + zookeeper_mb;
-    let has_ensemble = servers.iter().any(|server| server.role == Role::ZooKeeper);
+    let ensemble = Vec::from_iter(servers.into_iter().filter(|it| it.role == Role::ZooKeeper));
+    let has_ensemble = !ensemble.is_empty();
     tell(&format!("  idle: {memory_mb:.0} MB, {idle_cpu_percent:.1} % of a core"));
 
     let active = ServerId::controller(cluster.active_controller().await?);
@@ -141,18 +146,21 @@ async fn measure(
     cluster.start(active).await?;
     cluster.wait_until_ready().await?;
 
-    let (mut new_leaders_s, mut full_isrs_s) = (Vec::new(), Vec::new());
+    let (mut new_leaders_s, mut zookeeper_s, mut full_isrs_s) =
+        (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..KILLS {
         // Move leadership back to the restarted broker, or killing it again would cause no
         // failover.
         for number in 0..TOPICS {
             client.elect_preferred_leaders(Some(&[topic(number)])).await?;
         }
+        let meter = Meter::start(ensemble.clone())?;
         let clock = Instant::now();
         cluster.kill(KILLED).await?;
         let living =
             |it: &MetadataResponsePartition| it.leader_id >= 0 && it.leader_id != KILLED.id;
         let led_s = until(cluster, clock, "a partition has no live leader", living).await?;
+        zookeeper_s.push(meter.read()?.zookeeper_s);
 
         let clock = Instant::now();
         cluster.start(KILLED).await?;
@@ -178,6 +186,11 @@ async fn measure(
         zookeeper_idle_cpu_percent: has_ensemble.then_some(percent(usage.zookeeper_s)),
         controller_failover_s,
         new_leaders_s: median(&new_leaders_s).unwrap_or_default(),
+        new_leaders_range_s: [
+            new_leaders_s.iter().copied().fold(f64::INFINITY, f64::min),
+            worst(&new_leaders_s),
+        ],
+        zookeeper_failover_cpu_s: median(&zookeeper_s).filter(|_| has_ensemble),
         full_isrs_s: median(&full_isrs_s).unwrap_or_default(),
         freezes_ms,
     })
@@ -272,24 +285,27 @@ impl fmt::Display for ScaleReport {
             "Measured with `janus bench scale` on {}. The cluster has three brokers and three \
              controllers with the defaults of `janus up`, and {TOPICS} topics with replication \
              factor {REPLICATION_FACTOR}. Leader failover and ISR recovery are medians of {KILLS} \
-             broker kills.\n",
+             broker kills. The range and ZooKeeper's CPU time are those of the leader failover.\n",
             self.machine
         )?;
         writeln!(
             f,
             "## Times\n\n| partitions | mode | creation, s | controller failover, s | leader failover, s | \
-             ISR recovery, s | mode switch pause, ms | switch back pause, ms |\n\
-             |---:|---|---:|---:|---:|---:|---:|---:|"
+             range, s | ZooKeeper CPU, s | ISR recovery, s | mode switch pause, ms | \
+             switch back pause, ms |\n|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|"
         )?;
         for row in &self.rows {
             writeln!(
                 f,
-                "| {} | {} | {:.1} | {:.2} | {:.2} | {:.1} | {} | {} |",
+                "| {} | {} | {:.1} | {:.2} | {:.2} | {:.2}-{:.2} | {} | {:.1} | {} | {} |",
                 row.partitions,
                 row.mode,
                 row.created_s,
                 row.controller_failover_s,
                 row.new_leaders_s,
+                row.new_leaders_range_s[0],
+                row.new_leaders_range_s[1],
+                row.zookeeper_failover_cpu_s.map_or("-".into(), |it| format!("{it:.2}")),
                 row.full_isrs_s,
                 row.freezes_ms[0],
                 row.freezes_ms[1]
