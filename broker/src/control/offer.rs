@@ -17,7 +17,7 @@ pub struct OfferRequest {
     /// for a recovery. `None` for controllers of earlier releases, which send no id.
     pub collection: Option<u64>,
     pub client: ControllerClient,
-    /// The newest metadata of this broker, whether applied or only read from disk.
+    /// The newest cluster metadata that this broker has: from a controller, or from its checkpoint.
     pub known: Arc<Published>,
 }
 

@@ -55,8 +55,8 @@ pub enum ReplicaError {
 }
 
 impl ReplicaError {
-    /// Whether the request went to the wrong broker or named an invalid target, which does not
-    /// count as a failure of this broker.
+    /// Whether the request went to the wrong broker, or named a wrong topic, leader epoch or
+    /// offset. Such an error is not a failure of this broker.
     pub fn is_misdirected(&self) -> bool {
         matches!(
             self,

@@ -111,8 +111,8 @@ impl Heartbeats {
         self.publish(&sessions);
     }
 
-    /// Waits until a broker's session expires while no broker is sending heartbeats. This suggests
-    /// that this controller is partitioned from the brokers.
+    /// Completes when a broker's session expires and no other broker's heartbeats arrive either.
+    /// This suggests that this controller is partitioned from the brokers.
     pub async fn all_silent(&self) {
         self.all_silent.notified().await;
     }

@@ -44,8 +44,8 @@ for 1 MiB per partition. The client checks the offsets and \
 the stored CRC of every batch, and the contents of the first batch of each partition in a response.
 - The harness frees used page cache as the writes proceed, so that they do not wait for a hypervisor to provide pages.";
 
-/// A bulk throughput measurement is repeated on this many topics and summed, because one topic
-/// takes only about a second.
+/// A bulk measurement adds up the bytes and times of this many topics. One topic takes only about
+/// a second, which is too short to measure reliably.
 const BULK_TOPICS: usize = 3;
 /// How many times `replay-catch-up` reads the whole topic.
 const READ_PASSES: u64 = 4;

@@ -64,8 +64,8 @@ struct Write {
 fn lost(writes: &[Write], now: Option<u64>) -> Option<u64> {
     let now = now?;
     let found = writes.iter().find(|write| write.value == now);
-    // Find when the config's current value was acknowledged. If no write set it, it is the initial
-    // value, so use time 0.
+    // Find when the write that set the config's current value was acknowledged. Use time 0 for the
+    // initial value, which no write set.
     let over_us = found.map_or(Some(0), |found| found.accepted_us);
     let Some(over_us) = over_us else { return Some(0) };
     let later = |write: &&Write| write.accepted_us.is_some() && write.begin_us > over_us;
