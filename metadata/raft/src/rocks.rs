@@ -84,7 +84,7 @@ impl Rocks {
         // cover later writes.
         let point = sync_point(db).map_err(|error| io_error(db, error))?;
         db.flush_wal(true).map_err(|error| io_error(db, error))?;
-        locks::lock(&checkpoint).advance(point)
+        locks::lock(checkpoint).advance(point)
     }
 
     fn close_blocking(&self) {

@@ -171,7 +171,7 @@ impl Interceptor for Guard {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let admitted = self.admit(&mut request)?;
         if let Some(Admission(given)) = request.extensions().get() {
-            *locks::lock(&given) = admitted;
+            *locks::lock(given) = admitted;
         }
         Ok(request)
     }

@@ -76,12 +76,12 @@ impl Validator {
         let keys: Vec<Key> =
             document["keys"].as_array().into_iter().flatten().filter_map(Key::new).collect();
         let slot = self.keys.as_ref().filter(|_| !keys.is_empty()).ok_or(InvalidKeySet)?;
-        *locks::write(&slot) = keys;
+        *locks::write(slot) = keys;
         Ok(())
     }
 
     pub(crate) fn lacks_keys(&self) -> bool {
-        self.keys.as_ref().is_some_and(|keys| locks::read(&keys).is_empty())
+        self.keys.as_ref().is_some_and(|keys| locks::read(keys).is_empty())
     }
 
     /// Validates a token, and returns its subject and expiry time.
@@ -129,7 +129,7 @@ impl Validator {
                 return Err(Error::InvalidToken("it is signed, but no JWKS is configured"));
             }
             (Some(_), true) => return Err(Error::InvalidToken("it is not signed")),
-            (Some(keys), false) => locks::read(&keys),
+            (Some(keys), false) => locks::read(keys),
         };
         let mut candidates =
             keys.iter().filter(|key| header["kid"].is_null() || header["kid"] == key.id).peekable();

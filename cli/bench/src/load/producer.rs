@@ -53,7 +53,7 @@ impl Counts {
             && header.intended_us >= shared.latency_from_us.load(Ordering::Relaxed)
         {
             let latency_us = shared.now_us().saturating_sub(header.intended_us);
-            locks::strict::lock(&latencies).saturating_record(latency_us);
+            locks::strict::lock(latencies).saturating_record(latency_us);
         }
     }
 }
@@ -202,7 +202,7 @@ impl Producer {
 
     pub(crate) fn acknowledgement_us(&self) -> Histogram<u64> {
         let latencies = self.deliveries.0.latencies.get();
-        latencies.map_or_else(latency_histogram, |(_, it)| locks::strict::lock(&it).clone())
+        latencies.map_or_else(latency_histogram, |(_, it)| locks::strict::lock(it).clone())
     }
 
     /// Sends one record to every partition.
