@@ -178,7 +178,7 @@ impl RaftConfig {
             api_channel_size: Some(4096),
             // Cap the retry backoff at the heartbeat interval, so that the leader promptly reaches
             // a follower that comes back.
-            backoff: format!("10ms 20ms ...{}ms", self.heartbeat_interval_ms.max(40)),
+            backoff: Some(format!("10ms 20ms ...{}ms", self.heartbeat_interval_ms.max(40))),
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
             // Require a restarted leader to win a new election. Its state machine restarts from a

@@ -14,9 +14,9 @@
 //! Begin with `store`. Storage of the log and its snapshots: `types`, `format`, `machine`, `log`,
 //! `database`, `storage`, `snapshot`. Communication between controllers: `messages`, `wire`,
 //! `peer`, `sender`, `service`, `groups`. Bootstrap, elections and membership changes: `bootstrap`,
-//! `leadership`, `ticking`, `failover`, `quorum`, `precondition`, `joint_consensus`. All of it runs
-//! on a dedicated thread (`thread`). `checkpoint` and `wal` detect a log that has lost synced
-//! writes. `addresses` and `routes` track voters whose address changes.
+//! `leadership`, `failover`, `quorum`, `precondition`, `joint_consensus`. All of it runs on a
+//! dedicated thread (`thread`). `checkpoint` and `wal` detect a log that has lost synced writes.
+//! `addresses` and `routes` track voters whose address changes.
 //!
 //! This crate contains no controller logic. It applies the records that it is given, unchanged.
 
@@ -46,7 +46,6 @@ mod snapshot;
 mod storage;
 mod store;
 mod thread;
-mod ticking;
 mod types;
 mod wal;
 mod warning_limiter;

@@ -4,11 +4,11 @@
 //! As in the `format` module, the order of fields and variants determines the encoding, and must
 //! not change.
 
-use openraft::raft::{self, StreamAppendError, StreamAppendResult, TransferLeaderError};
+use openraft::raft::{self, AppendError, AppendResult, TransferLeaderError};
 use serde::{Deserialize, Serialize};
 
 use crate::format::{Entry, LogId, SnapshotMeta, Vote};
-use crate::types::{NodeKey, TypeConfig};
+use crate::types::{self, NodeKey, TypeConfig};
 
 /// The response to a Hello request, with which one controller asks another whether it already
 /// belongs to a quorum.
@@ -59,22 +59,25 @@ pub(crate) enum AppendReply {
     HigherVote(Vote),
 }
 
-impl From<StreamAppendResult<TypeConfig>> for AppendReply {
-    fn from(result: StreamAppendResult<TypeConfig>) -> Self {
+impl From<AppendResult<TypeConfig>> for AppendReply {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
         match result {
             Ok(last) => Self::Accepted(last.map(Into::into)),
-            Err(StreamAppendError::Conflict(log_id)) => Self::Conflict(log_id.into()),
-            Err(StreamAppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
+            // The wire format has no hint, so the leader finds the common entry by binary search.
+            Err(AppendError::Conflict { log_id, hint: _ }) => Self::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
 }
 
-impl From<AppendReply> for StreamAppendResult<TypeConfig> {
+impl From<AppendReply> for AppendResult<TypeConfig> {
     fn from(reply: AppendReply) -> Self {
         match reply {
             AppendReply::Accepted(last) => Ok(last.map(Into::into)),
-            AppendReply::Conflict(log_id) => Err(StreamAppendError::Conflict(log_id.into())),
-            AppendReply::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            AppendReply::Conflict(log_id) => {
+                Err(AppendError::Conflict { log_id: log_id.into(), hint: None })
+            }
+            AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         }
     }
 }
@@ -90,14 +93,27 @@ pub(crate) struct VoteRequest {
 
 impl From<raft::VoteRequest<TypeConfig>> for VoteRequest {
     fn from(request: raft::VoteRequest<TypeConfig>) -> Self {
-        let raft::VoteRequest { vote, last_log_id, leadership_transfer } = request;
+        let raft::VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        let leadership_transfer = leadership_transfer_from.is_some();
         Self { vote: vote.into(), last_log_id: last_log_id.map(Into::into), leadership_transfer }
     }
 }
 
-impl From<VoteRequest> for raft::VoteRequest<TypeConfig> {
-    fn from(VoteRequest { vote, last_log_id, leadership_transfer }: VoteRequest) -> Self {
-        Self { vote: vote.into(), last_log_id: last_log_id.map(Into::into), leadership_transfer }
+impl VoteRequest {
+    /// Converts the request for a voter whose current vote is `own`. Pass `None` for a pre-vote,
+    /// which is never part of a leadership transfer.
+    ///
+    /// openraft needs the vote of the leader that started a transfer, which the wire format lacks.
+    /// A term has at most one leader, so that vote is `own` if `own` elected the leader of the
+    /// preceding term. A delayed request from an older transfer thus cannot end a newer lease.
+    pub(crate) fn received_by(self, own: Option<types::Vote>) -> raft::VoteRequest<TypeConfig> {
+        let vote = types::Vote::from(self.vote);
+        let preceding_term = vote.leader_id.term.checked_sub(1);
+        let leadership_transfer_from = own.filter(|own| {
+            self.leadership_transfer && own.committed && Some(own.leader_id.term) == preceding_term
+        });
+        let last_log_id = self.last_log_id.map(Into::into);
+        raft::VoteRequest { vote, last_log_id, leadership_transfer_from }
     }
 }
 

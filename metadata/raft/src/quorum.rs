@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metadata::ControllerId;
 use openraft::async_runtime::WatchReceiver;
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant};
 use uuid::Uuid;
 

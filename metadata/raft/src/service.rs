@@ -10,7 +10,7 @@ use grpc::auth::Peer as AuthenticatedPeer;
 use grpc::raft_server::Raft as Service;
 use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use recorder::{Event, record};
 use serde::Serialize;
 use tokio::sync::Semaphore;
@@ -24,7 +24,6 @@ use crate::messages::{
 };
 use crate::peer::Links;
 use crate::snapshot::{Incoming, SnapshotFile};
-use crate::ticking::LeaderContact;
 use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig, Vote};
 use crate::warning_limiter::WarningLimiter;
 use crate::wire::{Receiver, message};
@@ -39,7 +38,6 @@ pub(crate) struct RaftService {
     pub raft: Raft,
     pub links: Arc<Links>,
     pub failover: Arc<Failover>,
-    pub leader_contact: Arc<LeaderContact>,
     pub divergence: Arc<DivergenceCheck>,
     pub directory: std::path::PathBuf,
     /// Limits incoming snapshots to one at a time, because they may be large.
@@ -166,7 +164,7 @@ impl Service for RaftService {
         };
         let from = self.check(&first, authenticated.as_ref())?;
         let (identity, failover) = (self.links.identity.clone(), self.failover.clone());
-        let (leader_contact, divergence) = (self.leader_contact.clone(), self.divergence.clone());
+        let divergence = self.divergence.clone();
 
         // Holds any error that ends the request stream early, so that it can be sent after the last
         // response. openraft consumes the stream, and would not pass the error on.
@@ -176,7 +174,7 @@ impl Service for RaftService {
         let requests = stream::unfold(Box::pin(frames), move |mut frames| {
             let (identity, failover, end_status) =
                 (identity.clone(), failover.clone(), end_status.clone());
-            let (leader_contact, divergence) = (leader_contact.clone(), divergence.clone());
+            let divergence = divergence.clone();
             async move {
                 let frame = match frames.next().await? {
                     Ok(frame) => frame,
@@ -186,10 +184,7 @@ impl Service for RaftService {
                     }
                 };
                 let request = identity.check(&frame).and_then(|sender| match sender == from {
-                    true => {
-                        leader_contact.record(from);
-                        decode_append(&frame, &divergence)
-                    }
+                    true => decode_append(&frame, &divergence),
                     false => Err(Status::invalid_argument("the sender changed within the stream")),
                 });
                 request
@@ -229,7 +224,8 @@ impl Service for RaftService {
         let from = self.check(&frame, authenticated.as_ref())?;
         self.check_candidate(from)?;
         let request: VoteRequest = message(&frame)?;
-        let request = openraft::raft::VoteRequest::from(request);
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+        let request = request.received_by(Some(own));
         let (candidate, term) = (from.id, request.vote.leader_id.term);
         let response = self.raft.vote(request).await.map_err(stopped)?;
         record(Event::Voted { candidate, term, pre_vote: false, granted: response.vote_granted });
@@ -245,7 +241,7 @@ impl Service for RaftService {
         // Before voting, check whether the current leader's process has exited, and if so end its
         // lease. The candidate may have detected the exit before this voter did.
         self.failover.release_dead_leader(Some(from)).await;
-        let request = openraft::raft::VoteRequest::from(request);
+        let request = request.received_by(None);
         let (candidate, term) = (from.id, request.vote.leader_id.term);
         let response = self.raft.pre_vote(request).await.map_err(stopped)?;
         record(Event::Voted { candidate, term, pre_vote: true, granted: response.vote_granted });
@@ -316,18 +312,12 @@ async fn handle_heartbeat(
     let response = tokio::select! {
         biased;
         response = raft.append_entries(request) => response.map_err(stopped)?,
-        () = acknowledged => AppendEntriesResponse::Success,
+        () = acknowledged => Ok(prev_log_id),
     };
-    match (response, prev_log_id) {
-        (AppendEntriesResponse::HigherVote(own), _) => {
-            end_term_with_two_leaders(&raft, own, vote).await?;
-            Ok(AppendReply::HigherVote(own.into()))
-        }
-        (AppendEntriesResponse::Conflict, Some(prev_log_id)) => {
-            Ok(AppendReply::Conflict(prev_log_id.into()))
-        }
-        _ => Ok(AppendReply::Accepted(prev_log_id.map(Into::into))),
+    if let Err(AppendError::HigherVote(own)) = response {
+        end_term_with_two_leaders(&raft, own, vote).await?;
     }
+    Ok(response.into())
 }
 
 /// Starts an election if a heartbeat reveals that two leaders were elected in the same term.

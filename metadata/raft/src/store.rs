@@ -15,7 +15,7 @@ use metadata::{
     BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, Leadership, MetadataStore,
     ModeRecord, Offset, Position, Record, Uuid,
 };
-use openraft::error::ClientWriteError;
+use openraft::errors::ClientWriteError;
 use openraft::impls::{ProgressResponder, leader_id_std::LeaderId};
 use openraft::vote::RaftLeaderId;
 use tokio::sync::{Semaphore, watch};
@@ -40,7 +40,6 @@ use crate::service::RaftService;
 use crate::snapshot::{self, SnapshotFile};
 use crate::storage::{BlockingWork, Storage};
 use crate::thread::RaftThread;
-use crate::ticking::{self, LeaderContact};
 use crate::types::{Applied, Batch, Raft};
 use crate::wire::Identity;
 
@@ -151,8 +150,6 @@ impl RaftStore {
         let (publish, leadership) =
             watch::channel(Leadership { epoch: initial_epoch, leader: None });
         tasks.spawn(leadership::publish(raft.clone(), key, generation, timing, publish));
-        let leader_contact = Arc::new(LeaderContact::default());
-        tasks.spawn(ticking::run(raft.clone(), leader_contact.clone(), timing));
         tasks.spawn(joint_consensus::finish_changes(raft.clone(), key));
         let configured = config.addresses.clone();
         tasks.spawn(AddressTracker { raft: raft.clone(), links: links.clone(), configured }.run());
@@ -166,7 +163,6 @@ impl RaftStore {
             raft: raft.clone(),
             links: links.clone(),
             failover,
-            leader_contact,
             divergence: Arc::new(DivergenceCheck::new(raft.clone())),
             directory,
             incoming: Semaphore::new(1),

@@ -80,8 +80,6 @@ impl Drop for Worker {
 /// The main loop of a worker process.
 pub fn work(limits: Limits) -> io::Result<()> {
     scratch::remove_abandoned();
-    // Compute openraft's large histogram tables now, so that each fork does not repeat the work.
-    let _tables: base2histogram::Histogram = base2histogram::Histogram::new();
     for request in io::stdin().lines() {
         let job: Job = serde_json::from_str(&request?)?;
         // SAFETY: a worker has one thread.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use metadata::{Cluster, ControllerEpoch, Record};
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -123,10 +123,13 @@ fn add_replication(samples: &mut Samples) {
     for (name, reply) in [
         ("append-reply-accepted", Ok(previous)),
         ("append-reply-accepted-empty", Ok(None)),
-        ("append-reply-conflict", Err(StreamAppendError::Conflict(log_id(299, 69_999)))),
-        ("append-reply-higher-vote", Err(StreamAppendError::HigherVote(candidate()))),
+        (
+            "append-reply-conflict",
+            Err(AppendError::Conflict { log_id: log_id(299, 69_999), hint: None }),
+        ),
+        ("append-reply-higher-vote", Err(AppendError::HigherVote(candidate()))),
     ] {
-        samples.add::<AppendReply, StreamAppendResult<TypeConfig>>(name, reply);
+        samples.add::<AppendReply, AppendResult<TypeConfig>>(name, reply);
     }
     let start = SnapshotStart { vote: leader().into(), meta: meta().into(), length: 5_000_000 };
     samples.add_bytes("snapshot-start", &postcard::to_allocvec(&start).unwrap());
@@ -138,13 +141,16 @@ fn add_elections(samples: &mut Samples) {
     let last = Some(log_id(300, 70_003));
     let hello = HelloReply { pristine: false, members: vec![key(101), key(102)] };
     samples.add_bytes("hello-reply", &postcard::to_allocvec(&hello).unwrap());
-    for (name, last_log_id, leadership_transfer) in [
-        ("vote-request", last, false),
-        ("vote-request-empty-log", None, false),
-        ("vote-request-transfer", last, true),
+    for (name, last_log_id, leadership_transfer_from) in [
+        ("vote-request", last, None),
+        ("vote-request-empty-log", None, None),
+        ("vote-request-transfer", last, Some(leader())),
     ] {
-        let request = VoteRequest { vote: candidate(), last_log_id, leadership_transfer };
-        samples.add::<messages::VoteRequest, VoteRequest<TypeConfig>>(name, request);
+        let request = VoteRequest { vote: candidate(), last_log_id, leadership_transfer_from };
+        let bytes = postcard::to_allocvec(&messages::VoteRequest::from(request.clone())).unwrap();
+        let decoded: messages::VoteRequest = postcard::from_bytes(&bytes).unwrap();
+        assert_eq!(decoded.received_by(Some(leader())), request, "{name}");
+        samples.add_bytes(name, &bytes);
     }
     for (name, reply) in [
         ("vote-reply-granted", VoteResponse::<TypeConfig>::new(candidate(), None, true)),
@@ -189,6 +195,19 @@ async fn add_files(samples: &mut Samples, directory: &Path) {
     state.image.apply(&Record::Cluster(Cluster { id: "cluster".into() }));
     let file = snapshot::write(directory, &state).unwrap();
     samples.add_bytes("snapshot-file", &file.read_at(0, usize::MAX).unwrap());
+}
+
+#[test]
+fn a_transfer_overrides_only_the_lease_of_the_preceding_terms_leader() {
+    let authorized_at = |own| {
+        let leadership_transfer_from = Some(leader());
+        let sent = VoteRequest { vote: candidate(), last_log_id: None, leadership_transfer_from };
+        messages::VoteRequest::from(sent).received_by(Some(own)).leadership_transfer_from
+    };
+    assert_eq!(authorized_at(leader()), Some(leader()));
+    assert_eq!(authorized_at(Vote::new_committed(299, key(103))), None);
+    assert_eq!(authorized_at(Vote::new_committed(301, key(103))), None);
+    assert_eq!(authorized_at(Vote::new(300, key(103))), None);
 }
 
 #[tokio::test]
