@@ -56,7 +56,7 @@ impl ClusterId {
         }
         parse_uuid(text).map(Self).ok_or_else(|| {
             wrong(if text.len() == 22 {
-                "it is not a base64url-encoded UUID"
+                "it is not a base64url-encoded UUID, which ends in A, Q, g or w"
             } else {
                 "it has the wrong length"
             })

@@ -106,9 +106,16 @@ fn read(path: &Path) -> Result<Identity, DirectoryError> {
         "1" => (Owner::Janus, "node.id"),
         other => return Err(invalid(format!("unsupported version {other}"))),
     };
+    // Kafka accepts any text as a cluster ID, so such a file is not corrupt.
+    let unsupported_id = |reason| DirectoryError::Inaccessible {
+        path: path.into(),
+        reason,
+        advice: "give the stopped cluster a new ID; see \
+                 docs/operations/migrate-from-kraft.md#changing-the-cluster-id",
+    };
     Ok(Identity {
         owner,
-        cluster_id: ClusterId::parse(value("cluster.id")?).map_err(invalid)?,
+        cluster_id: ClusterId::parse(value("cluster.id")?).map_err(unsupported_id)?,
         node_id: value(id_key)?
             .parse()
             .map_err(|_| invalid(format!("{id_key} is not a number")))?,

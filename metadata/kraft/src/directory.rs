@@ -22,7 +22,7 @@ pub enum Tail {
 pub fn read(directory: &Path, tail: Tail) -> Result<KraftMetadata, ReadError> {
     let failed = |path: &Path, error| ReadError { path: path.into(), error };
     let open = |path: &Path| File::open(path).map(BufReader::new).map_err(LogError::from);
-    let Files { snapshots, segments } =
+    let Files { snapshots, segments, producer_snapshot } =
         Files::list(directory).map_err(|error| failed(directory, error.into()))?;
     let Some((last, _)) = segments.last_key_value() else {
         return Err(failed(directory, corrupt("it has no log segment")));
@@ -41,7 +41,13 @@ pub fn read(directory: &Path, tail: Tail) -> Result<KraftMetadata, ReadError> {
             result => result.map_err(|error| failed(path, error))?,
         }
     }
-    replay.finish().map_err(|error| failed(directory, error))
+    // A log that was cut between two batches looks intact, so compare its end with other files.
+    // A running Kafka may truncate its log at any time, but never below a metadata snapshot.
+    let reached = if tail == Tail::Complete { start.max(producer_snapshot) } else { start };
+    replay
+        .check_reaches(reached)
+        .and_then(|()| replay.finish())
+        .map_err(|error| failed(directory, error))
 }
 
 #[derive(Default)]
@@ -49,6 +55,9 @@ struct Files {
     snapshots: BTreeMap<LogEnd, PathBuf>,
     /// The segment files, by base offset.
     segments: BTreeMap<i64, PathBuf>,
+    /// The offset of the newest producer snapshot, or 0. Kafka writes one at the log end offset
+    /// when it rolls a segment or shuts down, and deletes it if it truncates the log.
+    producer_snapshot: i64,
 }
 
 impl Files {
@@ -61,6 +70,10 @@ impl Files {
                 files.segments.insert(base, path);
             } else if let Some(end) = snapshot_end(&name) {
                 files.snapshots.insert(end, path);
+            } else if let Some(offset) =
+                name.strip_suffix(".snapshot").and_then(|it| it.parse().ok())
+            {
+                files.producer_snapshot = files.producer_snapshot.max(offset);
             }
         }
         Ok(files)

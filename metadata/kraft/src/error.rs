@@ -27,7 +27,8 @@ impl LogError {
         match self {
             Self::Io(_) => "check metadata.log.dir and the permissions",
             Self::Truncated(_) | Self::Corrupt(_) => {
-                "run Kafka until this node has recovered its metadata log, and stop it gracefully"
+                "back up this node's directories before Kafka starts, because it drops all metadata \
+                 after the corruption; see docs/operations/migrate-from-kraft.md#a-corrupt-metadata-log"
             }
             Self::TooNew(_) => "use a newer release of Janus",
         }

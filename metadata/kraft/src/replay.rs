@@ -27,6 +27,8 @@ pub struct Replay {
     voters: Vec<i32>,
     snapshot_end: LogEnd,
     end: LogEnd,
+    /// The offset after the last batch of the segments, even if the snapshot covers that batch.
+    segments_end: i64,
 }
 
 impl Replay {
@@ -59,12 +61,13 @@ impl Replay {
         if base_offset > self.end.offset {
             check_offset(base_offset, self.end.offset)?;
         }
-        let mut next_offset = base_offset;
+        self.segments_end = base_offset;
         for_each_batch(file, |header, batch| {
             // Validate the offset here and the epoch below, because the CRC covers neither.
-            check_offset(header.base_offset, next_offset)?;
-            next_offset = header.next_offset();
-            if next_offset <= self.snapshot_end.offset {
+            check_offset(header.base_offset, self.segments_end)?;
+            self.segments_end = header.next_offset();
+            // Skip a batch that the snapshot covers, even if its CRC is wrong.
+            if self.segments_end <= self.snapshot_end.offset {
                 return Ok(());
             }
             check_offset(header.base_offset, self.end.offset)?;
@@ -75,21 +78,31 @@ impl Replay {
                 return Err(corrupt(format!("epoch {epoch} cannot follow epoch {before}")));
             }
             self.apply(header, batch)?;
-            self.end = LogEnd { epoch, offset: next_offset };
+            self.end = LogEnd { epoch, offset: self.segments_end };
             Ok(())
         })
+    }
+
+    /// Fails if the segments end before `offset`, which the log is known to have reached.
+    pub(crate) fn check_reaches(&self, offset: i64) -> Result<(), LogError> {
+        let end = self.segments_end;
+        match end >= offset {
+            true => Ok(()),
+            false => Err(corrupt(format!("it ends at offset {end}, but once reached {offset}"))),
+        }
     }
 
     pub fn finish(self) -> Result<KraftMetadata, LogError> {
         convert(self.state, self.end, self.voters)
     }
 
-    /// Applies the records of a batch. For a control batch, returns its first record.
+    /// Checks the CRC of a batch and applies its records. For a control batch, returns its first record.
     fn apply(
         &mut self,
         header: &BatchHeader,
         batch: &Bytes,
     ) -> Result<Option<ControlRecord>, LogError> {
+        header.check_crc(batch)?;
         if header.codec()? != Codec::None {
             return Err(LogError::TooNew("a compressed batch".into()));
         }
@@ -151,7 +164,6 @@ fn read_batch(
     if batch.len() < size {
         return Err(LogError::Truncated(position));
     }
-    header.check_crc(&batch)?;
     Ok(Some((header, batch.into())))
 }
 

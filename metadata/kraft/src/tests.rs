@@ -121,6 +121,33 @@ fn only_the_last_segment_of_a_running_node_may_be_incomplete() {
 }
 
 #[test]
+fn a_log_that_is_cut_between_batches_is_an_error() {
+    let log = Log::new();
+    let segment = log.0.path().join(SEGMENT);
+    let bytes = fs::read(&segment).unwrap();
+    for (batch, _) in records::batches(&bytes).map(Result::unwrap) {
+        fs::write(&segment, &bytes[..batch.start]).unwrap();
+        assert!(log.read().unwrap_err().contains("it ends at offset"), "{batch:?}");
+    }
+    // Without the file that a graceful shutdown leaves, the metadata snapshot is the evidence.
+    fs::remove_file(log.0.path().join("00000000000000000039.snapshot")).unwrap();
+    fs::write(&segment, []).unwrap();
+    assert!(log.read().unwrap_err().contains("it ends at offset 0, but once reached 34"));
+}
+
+#[test]
+fn a_corrupt_record_that_the_snapshot_covers_is_not_needed() {
+    let log = Log::new();
+    let (expected, segment) = (log.read().unwrap().image, log.0.path().join(SEGMENT));
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[records::HEADER_BYTES + 5] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    assert_eq!(log.read().unwrap().image, expected);
+    fs::remove_file(log.snapshot()).unwrap();
+    assert!(log.read().unwrap_err().contains("back up"));
+}
+
+#[test]
 fn only_ended_transactions_apply() {
     let log = Log::new()
         .append(0, &[BEGIN, &topic("aborted", 1), ABORT, BEGIN, &topic("ended", 2)])

@@ -107,6 +107,7 @@ fn a_kraft_node_keeps_its_data_and_cannot_return_once_it_has_served() {
         servers.into_iter().for_each(stop);
     }
     assert_blocked(node.adopt("undo"), "a Janus broker has started");
+    assert_blocked(node.prepare(101), "a Janus broker has started");
 
     // Delete the metadata store: the controller must not fall back to the outdated metadata from
     // Kafka.
@@ -129,6 +130,35 @@ fn a_kraft_node_returns_unchanged_until_a_broker_starts() {
     assert!(node.server("controller").run().failure(2).contains("not formatted"));
     assert!(node.server("broker").run().failure(2).contains("janus adopt"));
     assert_blocked(node.prepare(101), "an earlier attempt");
+}
+
+#[test]
+fn logs_that_disagree_with_the_metadata_block_an_adoption() {
+    let node = Node::new();
+    let (log, elsewhere) = (node.path("data/kept-0"), node.path("kept-0"));
+    fs::rename(&log, &elsewhere).unwrap();
+    assert_blocked(node.prepare(101), "log.dirs lacks replicas of this broker (1 partition");
+    fs::rename(&elsewhere, &log).unwrap();
+
+    let identity = log.join("partition.metadata");
+    let original = fs::read(&identity).unwrap();
+    fs::write(&identity, "version: 0\ntopic_id: 5L6g3nShT-eMCtK--X86sw").unwrap();
+    assert_blocked(node.prepare(101), "the metadata does not know");
+    fs::write(&identity, original).unwrap();
+    node.assert_unchanged();
+}
+
+#[test]
+fn a_failed_adoption_from_kraft_leaves_the_node_to_kafka() {
+    let node = Node::new();
+    fs::write(node.path("etc"), "").unwrap();
+    assert!(node.prepare(101).run().failure(1).contains("cannot write"));
+    node.assert_unchanged();
+
+    let text = "version=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qk\nnode.id=1\n";
+    fs::write(node.path("data/meta.properties"), text).unwrap();
+    let rejected = node.adopt("plan").run();
+    assert!(rejected.stderr.contains("give the stopped cluster a new ID"), "{rejected}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use metadata_kraft::{KraftMetadata, Tail};
 
 use super::findings::{Findings, is_kafka_3};
 use super::translation::{Additions, Properties, Source, Translation, list, render};
-use super::{Prepare, check_unused, identify, load, load_broker, log_dirs, report};
+use super::{Prepare, check_unused, identify, inventory, load, load_broker, log_dirs, report};
 use crate::arguments::Common;
 
 /// The names of the checkpoint files of a Janus broker and of a Janus controller. If either file
@@ -107,6 +107,7 @@ impl Node {
             ));
         }
         if findings.blockers.is_empty() {
+            files.write()?;
             options.format_controller(cluster_id)?;
             // Make the directories unusable for Kafka before writing the copy of its metadata, so
             // that Kafka cannot start again and make the copy stale.
@@ -117,7 +118,6 @@ impl Node {
                 atomic_file::write_private(&path, &copy)
                     .with_context(|| format!("cannot write {}", path.display()))?;
             }
-            files.write()?;
         }
         report(common, &findings, || {
             format!("node {} is ready for Janus; wrote {files}", self.identity.node_id)
@@ -127,18 +127,11 @@ impl Node {
     pub(super) fn undo(&self, common: &Common, dry_run: bool) -> Result<()> {
         let mut findings = Findings::default();
         let controller_dir = kraft_directory::controller_directory(&self.directories[0]);
-        let all = Vec::from_iter(self.directories.iter().chain(&controller_dir).cloned());
         if !dry_run {
+            let all = Vec::from_iter(self.directories.iter().chain(&controller_dir).cloned());
             check_unused(&all, &mut findings);
         }
-        let mut checkpoints = all.iter().flat_map(|it| CHECKPOINTS.map(|name| it.join(name)));
-        if let Some(path) = checkpoints.find(|it| it.exists()) {
-            findings.blockers.push(format!(
-                "a Janus broker has started ({} exists), so Kafka's metadata is outdated; see \
-                 docs/operations/migrate-from-kraft.md",
-                path.display()
-            ));
-        }
+        findings.blockers.extend(self.outdated());
         let log = kraft_directory::metadata_log(&self.directories[0]);
         if !log.is_dir() {
             findings.blockers.push(format!("Kafka's metadata log {} is missing", log.display()));
@@ -160,14 +153,30 @@ impl Node {
         })
     }
 
+    /// Explains why Kafka's metadata is outdated, if a Janus broker has started.
+    fn outdated(&self) -> Option<String> {
+        let controller_dir = kraft_directory::controller_directory(&self.directories[0]);
+        let directories = self.directories.iter().chain(&controller_dir);
+        let mut checkpoints = directories.flat_map(|it| CHECKPOINTS.map(|name| it.join(name)));
+        Some(format!(
+            "a Janus broker has started ({} exists), so Kafka's metadata is outdated; see \
+             docs/operations/migrate-from-kraft.md",
+            checkpoints.find(|it| it.exists())?.display()
+        ))
+    }
+
     /// Reads the node's metadata and translates its configuration, adding problems to `findings`.
-    /// Returns `None` if the metadata log cannot be read.
+    /// Returns `None` if the metadata log cannot be read or is outdated.
     async fn examine(
         &self,
         controllers: &[(i32, String)],
         secret_file: &Path,
         findings: &mut Findings,
     ) -> Option<Examined> {
+        if let Some(reason) = self.outdated() {
+            findings.blockers.push(reason);
+            return None;
+        }
         let is_running =
             self.directories.iter().any(|it| kafka_directory::check_unused(it).is_err());
         let tail = if is_running { Tail::Growing } else { Tail::Complete };
@@ -201,6 +210,13 @@ impl Node {
             findings.of_running_replicas(&metadata.image);
         }
         self.log_dirs.iter().for_each(|it| findings.of_directory(it, !is_running));
+        if !self.log_dirs.is_empty() {
+            let mismatches =
+                inventory::compare(&metadata.image, self.identity.node_id, &self.log_dirs);
+            // A running broker may be about to create or delete these logs.
+            if is_running { &mut findings.warnings } else { &mut findings.blockers }
+                .extend(mismatches);
+        }
         findings.of_clients(source);
         findings.warnings.push(WAY_BACK.into());
         Some(Examined { metadata, translation, ports })

@@ -1,6 +1,7 @@
 //! `janus adopt`: migrates an Apache Kafka cluster to Janus in place, or rolls the migration back.
 
 mod findings;
+mod inventory;
 mod kraft;
 mod translation;
 mod verify;

@@ -23,6 +23,8 @@ use crate::{AlreadyReported, Usage};
 
 /// The DescribeConfigs sources of dynamic configs: topic, broker and default broker.
 const DYNAMIC_SOURCES: [i8; 3] = [1, 2, 3];
+/// The DescribeConfigs type of a comma-separated list.
+const LIST_TYPE: i8 = 7;
 const DIFFERENCES_SHOWN: usize = 50;
 
 /// Save a snapshot of a running cluster's client-visible state, or compare the cluster with one
@@ -187,7 +189,8 @@ impl Snapshot {
         for config in &configs {
             let sources = if is_topic { &DYNAMIC_SOURCES[..1] } else { &DYNAMIC_SOURCES[1..] };
             if sources.contains(&config.config_source) {
-                let value = config.value.as_deref().unwrap_or_default().to_owned();
+                let value =
+                    comparable(config.value.as_deref().unwrap_or_default(), config.config_type);
                 self.values.insert(format!("{} of {owner}", config.name), value);
             }
         }
@@ -279,6 +282,15 @@ async fn fetch_crc(client: &mut Client, leader: i32, topic: FetchTopic) -> Resul
     Ok(u32::from_be_bytes(crc.try_into().ok().context("the response has no batch")?))
 }
 
+/// Removes the spaces around the entries of a list. Kafka describes a list without them, and Janus
+/// as it was set.
+fn comparable(value: &str, config_type: i8) -> String {
+    match config_type {
+        LIST_TYPE => Vec::from_iter(value.split(',').map(str::trim)).join(","),
+        _ => value.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -308,5 +320,11 @@ mod tests {
                 "kept at offset 4: the checksum differs",
             ]
         );
+    }
+
+    #[test]
+    fn spaces_matter_except_around_the_entries_of_a_list() {
+        assert_eq!(comparable("compact, delete", LIST_TYPE), "compact,delete");
+        assert_eq!(comparable("a, b", 2), "a, b");
     }
 }
