@@ -25,6 +25,8 @@ struct CorruptBatch {
     /// The corrupt batch's `offsets`, widened by the offset gaps on both sides. A replica can prove
     /// that compaction caused a gap only while both neighboring batches are intact.
     extent: Range<i64>,
+    /// Whether the broker was one of the partition's replicas at the last review.
+    is_assigned: bool,
 }
 
 #[derive(Default)]
@@ -58,7 +60,8 @@ impl Corruption {
         let log = (topic, of.index);
         let known = self.batches.iter().filter(|it| (it.log, it.node) == (log, node));
         let extent = extent(&directory, &stored, index, known.map(|it| it.offsets.start));
-        let batch = CorruptBatch { log, partition: of.clone(), node, offsets, extent };
+        let batch =
+            CorruptBatch { log, partition: of.clone(), node, offsets, extent, is_assigned: true };
         let is_known = self.batches.iter().any(|it| it.node == node && it.overlaps(&batch));
         if is_known || !self.has_intact_copy(cluster, &batch, 0) {
             return None;
@@ -77,17 +80,20 @@ impl Corruption {
     }
 
     /// Stops tracking a corrupt batch once its replica is repaired and in the ISR, or was
-    /// reassigned.
+    /// reassigned and removed. A broker that is down keeps its log, and may be assigned it again.
     pub fn review(&mut self, cluster: &Cluster) {
-        self.batches.retain(|batch| {
+        self.batches.retain_mut(|batch| {
             let in_sync = cluster.metadata.with(|image| {
                 let state = image.partition(image.topic_names.get(&batch.log.0)?, batch.log.1)?;
                 let broker = id_of(batch.node);
                 state.replicas.contains(&broker).then(|| state.isr.contains(&broker))
             });
-            in_sync.is_some_and(|it| {
-                !(it && is_intact(&cluster.replica(batch.node, &batch.partition)))
-            })
+            batch.is_assigned = in_sync.is_some();
+            let directory = cluster.replica(batch.node, &batch.partition);
+            match in_sync {
+                Some(in_sync) => !(in_sync && is_intact(&directory)),
+                None => !replicas_of(cluster, batch.log).is_empty() && !is_intact(&directory),
+            }
         });
     }
 
@@ -96,7 +102,7 @@ impl Corruption {
     /// itself deletes the last intact copy is still reported as a bug.
     pub fn unrepairable(&mut self, cluster: &Cluster, after_fault: bool) -> Vec<(LogId, String)> {
         let mut found = Vec::new();
-        for batch in &self.batches {
+        for batch in self.batches.iter().filter(|it| it.is_assigned) {
             let is_due =
                 after_fault || self.replicas[&batch.log] != replicas_of(cluster, batch.log);
             let is_corrupt = || !is_intact(&cluster.replica(batch.node, &batch.partition));
@@ -111,9 +117,12 @@ impl Corruption {
         found
     }
 
-    /// The partition and broker of each batch that has not been repaired.
+    /// The partition and broker of each corrupt batch that an assigned replica has not repaired.
     pub fn remaining(&self) -> impl Iterator<Item = (LogId, &Partition, i32)> {
-        self.batches.iter().map(|it| (it.log, &it.partition, id_of(it.node)))
+        self.batches
+            .iter()
+            .filter(|it| it.is_assigned)
+            .map(|it| (it.log, &it.partition, id_of(it.node)))
     }
 
     /// Whether another replica has the data to repair `batch`. Compaction has removed tombstones

@@ -61,6 +61,8 @@ pub struct Faults {
     old_incarnations: BTreeMap<i32, metadata::Uuid>,
     /// The start time of the earliest fault from which the cluster has not fully recovered.
     disturbed_since: Option<Time>,
+    /// The previous value of `disturbed_since`, and when the cluster was counted as recovered.
+    last_disturbance: Option<(Time, Time)>,
     /// Since when faults may have kept a running follower from fetching. `None` once the cluster
     /// has recovered.
     unheard_since: Option<Time>,
@@ -152,7 +154,9 @@ impl Faults {
             // Count the cluster as recovered only after one fault-free second, so that a broker
             // that missed a topic's creation can catch up.
             let is_calm = evidence.calm_since.is_some_and(|since| now >= since + SECOND);
-            self.disturbed_since = self.disturbed_since.filter(|_| !is_calm);
+            if let Some(since) = self.disturbed_since.take_if(|_| is_calm) {
+                self.last_disturbance = Some((since, now));
+            }
             if self
                 .unheard_since
                 .take_if(|_| is_calm)
@@ -246,6 +250,11 @@ impl Faults {
             // controller available to fence it.
             || self.stopped_at.get(&incarnation).is_some_and(|since| at >= since + SILENCE_MAX)
             || self.disturbed_since.is_some_and(|since| at >= since + lag_max)
+            // The cluster had not recovered if it was still electing a controller: a follower that
+            // missed its partition's metadata could not fetch until then.
+            || self.last_disturbance.is_some_and(|(since, end)| {
+                (end..=end + ELECTION_MAX).contains(&elected_at) && elected_at >= since + lag_max
+            }) && at <= elected_at + RECONNECT_MAX
             || self.unheard_since.is_some_and(|since| at >= since + SILENCE_MAX)
             // Allow a late shrink that the leader requested during the fault, if the request had to
             // wait for a controller election.
