@@ -12,6 +12,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use recorder::{ControllerFailure, Event, record};
+use tokio::runtime::Handle;
 
 use crate::peer::Links;
 use crate::types::{Metrics, NodeKey, Raft, Vote};
@@ -27,6 +28,35 @@ pub(crate) struct Failover {
     campaigning: AtomicBool,
 }
 
+/// Reports a peer's AppendEntries stream as broken when it is dropped before its regular end.
+///
+/// Waiting for a read error is not enough. When a connection closes, the response stream may be
+/// dropped first, and openraft then drops the request stream without reading it again.
+pub(crate) struct StreamGuard {
+    failover: Arc<Failover>,
+    peer: NodeKey,
+    has_ended: bool,
+}
+
+impl StreamGuard {
+    pub(crate) fn new(failover: Arc<Failover>, peer: NodeKey) -> Self {
+        Self { failover, peer, has_ended: false }
+    }
+
+    /// Records that the peer has ended the stream itself.
+    pub(crate) fn end(mut self) {
+        self.has_ended = true;
+    }
+}
+
+impl Drop for StreamGuard {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            self.failover.suspect(self.peer);
+        }
+    }
+}
+
 impl Failover {
     pub(crate) fn new(raft: Raft, links: Arc<Links>, enabled: bool) -> Arc<Self> {
         Arc::new(Self { raft, links, enabled, campaigning: AtomicBool::new(false) })
@@ -34,15 +64,17 @@ impl Failover {
 
     /// Handles a broken stream from `peer`. If it is the leader, checks in the background whether
     /// it has exited.
-    pub(crate) fn suspect(self: &Arc<Self>, peer: NodeKey) {
+    fn suspect(self: &Arc<Self>, peer: NodeKey) {
         if !self.enabled || self.leader().is_none_or(|(leader, _)| leader != peer) {
             return;
         }
+        // A stream may also be dropped after its runtime has shut down.
+        let Ok(runtime) = Handle::try_current() else { return };
         if self.campaigning.swap(true, SeqCst) {
             return;
         }
         let this = self.clone();
-        tokio::spawn(async move {
+        runtime.spawn(async move {
             this.campaign().await;
             this.campaigning.store(false, SeqCst);
         });

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::divergence::DivergenceCheck;
-use crate::failover::Failover;
+use crate::failover::{Failover, StreamGuard};
 use crate::messages::{
     AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
     TransferRequest, VoteReply, VoteRequest,
@@ -163,26 +163,23 @@ impl Service for RaftService {
             return Ok(Response::new(Box::pin(stream::empty())));
         };
         let from = self.check(&first, authenticated.as_ref())?;
-        let (identity, failover) = (self.links.identity.clone(), self.failover.clone());
-        let divergence = self.divergence.clone();
+        let (identity, divergence) = (self.links.identity.clone(), self.divergence.clone());
+        let guard = StreamGuard::new(self.failover.clone(), from);
 
         // Holds any error that ends the request stream early, so that it can be sent after the last
         // response. openraft consumes the stream, and would not pass the error on.
         let ended: Arc<Mutex<Option<Status>>> = Arc::default();
         let end_status = ended.clone();
         let frames = stream::iter([Ok(first)]).chain(frames);
-        let requests = stream::unfold(Box::pin(frames), move |mut frames| {
-            let (identity, failover, end_status) =
-                (identity.clone(), failover.clone(), end_status.clone());
-            let divergence = divergence.clone();
+        let requests = stream::unfold((Box::pin(frames), guard), move |(mut frames, guard)| {
+            let (identity, divergence, end_status) =
+                (identity.clone(), divergence.clone(), end_status.clone());
             async move {
-                let frame = match frames.next().await? {
-                    Ok(frame) => frame,
-                    Err(_) => {
-                        failover.suspect(from);
-                        return None;
-                    }
+                let Some(frame) = frames.next().await else {
+                    guard.end();
+                    return None;
                 };
+                let frame = frame.ok()?;
                 let request = identity.check(&frame).and_then(|sender| match sender == from {
                     true => decode_append(&frame, &divergence),
                     false => Err(Status::invalid_argument("the sender changed within the stream")),
@@ -192,7 +189,7 @@ impl Service for RaftService {
                         *locks::strict::lock(&end_status) = Some(status);
                     })
                     .ok()
-                    .map(|request| (request, frames))
+                    .map(|request| (request, (frames, guard)))
             }
         });
         // Read the first AppendEntries request to detect a raft heartbeat, which has no log entries
