@@ -193,6 +193,21 @@ async fn acknowledged_changes_survive_controller_kills() {
     assert!(!broker.beat(false, false).await.fenced);
 }
 
+#[tokio::test]
+async fn a_standby_detects_a_killed_leader_before_the_election_timeout() {
+    let mut cluster = Cluster::format();
+    (0..3).for_each(|index| cluster.start(index));
+    let (active, client) = cluster.active().await;
+    let mut broker = TestBroker::new(client, 1).await;
+    broker.serve().await;
+    broker.until(|image| image.controllers.len() == 3).await;
+
+    cluster.kill(active);
+    cluster.reconnect(&mut broker).await;
+    let logs = IDS.map(|id| fs::read_to_string(cluster.path(id, "log")).unwrap());
+    assert!(logs.iter().any(|it| it.contains("has exited; starting an election immediately")));
+}
+
 fn run_to_failure(properties: &Path, overrides: &[&str]) -> (Option<i32>, String) {
     let mut process = Process::new(env!("CARGO_BIN_EXE_janus-controller"));
     process.arg(properties).args(overrides.iter().flat_map(|it| ["--override", it]));
