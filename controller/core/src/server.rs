@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt, stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -35,6 +35,9 @@ const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// A connection is closed if no cluster member has made a call on it within this time, so that idle
 /// connections cannot use up the connection limit.
 const FIRST_CALL_DEADLINE: Duration = Duration::from_secs(10);
+/// How long to wait for a peer's first byte before assuming HTTP/2, in which the server may send
+/// first. A Kafka client that is slower is disconnected, and learns the reason when it reconnects.
+const PROTOCOL_DETECTION_TIMEOUT: Duration = Duration::from_millis(500);
 const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 /// Keepalives detect a peer that disappears without a TCP reset, as in a host or network failure.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -105,9 +108,12 @@ impl Negotiator {
     ) -> Option<LimitedConnection> {
         let negotiation = async {
             let mut socket = self.handshake(socket, address).await?;
-            // Send nothing before the peer does: a Kafka client cannot skip HTTP/2's first frame.
-            let first_byte = socket.read_u8().await.ok()?;
-            if first_byte == kafka_clients::FIRST_BYTE {
+            // Let the peer send first, because a Kafka client cannot skip HTTP/2's first frame.
+            let first_byte = match timeout(PROTOCOL_DETECTION_TIMEOUT, socket.read_u8()).await {
+                Ok(read) => Some(read.ok()?),
+                Err(_) => None,
+            };
+            if first_byte == Some(kafka_clients::FIRST_BYTE) {
                 let reason = kafka_clients::REASON;
                 self.log.warn(format_args!("Rejecting a Kafka client at {address}: {reason}"));
                 kafka_clients::reject(socket).await.ok();
@@ -121,7 +127,7 @@ impl Negotiator {
         };
         Some(LimitedConnection {
             socket,
-            first_byte: Some(first_byte),
+            first_byte,
             admission: Admission::default(),
             slot: Some(slot),
             _permit: permit,
