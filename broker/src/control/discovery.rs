@@ -19,6 +19,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// The maximum interval between the first requests to a standby. A standby may become active at any
+/// moment, and the broker's delay in noticing that adds to the failover time.
+const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of requests at that interval, about two seconds. A longer outage uses the backoff.
+const ELECTION_POLLS: u32 = 60;
 /// While looking for the active controller, the broker reconnects after this many requests, because
 /// the address may resolve to another server by then.
 const REQUESTS_PER_CONNECTION: u32 = 8;
@@ -28,7 +33,11 @@ const DISCOVERED_MAX: usize = 64;
 /// The exponential backoff before the next attempt, with jitter so that brokers do not all retry at
 /// once.
 pub(super) fn backoff(tries: u32) -> Duration {
-    let longest = (BACKOFF * 2u32.saturating_pow(tries)).min(BACKOFF_MAX);
+    backoff_up_to(BACKOFF_MAX, tries)
+}
+
+fn backoff_up_to(limit: Duration, tries: u32) -> Duration {
+    let longest = (BACKOFF * 2u32.saturating_pow(tries)).min(limit);
     longest.mul_f64(0.5 + rand::random::<f64>() / 2.0)
 }
 
@@ -189,7 +198,7 @@ pub(super) async fn find_active(
     let mut tries: BTreeMap<String, u32> = BTreeMap::new();
     let mut rejected_by = BTreeSet::new();
     let mut logged = BTreeSet::new();
-    let mut responses = 0;
+    let mut backoffs = 0;
     loop {
         for endpoint in controllers.endpoints(received.image()) {
             if !tries.contains_key(&endpoint) {
@@ -244,13 +253,17 @@ pub(super) async fn find_active(
             let detail = "all controllers have another cluster id or secret";
             rejection.record_conflict(&ConflictKind::Foreign.because(detail));
         }
-        responses += 1;
-        if responses % 100 == 30 {
-            let problem = rejection.message().unwrap_or(problem);
-            tracing::warn!("still looking for an active controller: {problem}");
-        }
         let tried = tries.entry(response.endpoint.clone()).or_default();
-        let after = backoff(*tried);
+        let after = if connection.is_some() && *tried < ELECTION_POLLS {
+            backoff_up_to(ELECTION_POLL_INTERVAL, *tried)
+        } else {
+            backoffs += 1;
+            if backoffs % 100 == 30 {
+                let problem = rejection.message().unwrap_or(problem);
+                tracing::warn!("still looking for an active controller: {problem}");
+            }
+            backoff(*tried)
+        };
         *tried += 1;
         let connection = connection.filter(|_| !tried.is_multiple_of(REQUESTS_PER_CONNECTION));
         pending.spawn(query(options.clone(), response.endpoint, report.clone(), after, connection));
