@@ -75,6 +75,8 @@ async fn a_partitioned_follower_does_not_depose_the_leader() {
     cluster.start_all().await;
     let (leader, epoch) = cluster.leader().await;
     let follower = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
+    // A new controller requests votes only after it has replicated the voter set.
+    until(|| cluster.store(follower).describe().members.len() == 3).await;
     cluster.isolate(follower);
     let store = cluster.store(leader);
     store.commit(epoch, &[record("orders", 1)]).await.unwrap();
