@@ -41,7 +41,8 @@ pub fn read(directory: &Path, tail: Tail) -> Result<KraftMetadata, ReadError> {
             result => result.map_err(|error| failed(path, error))?,
         }
     }
-    // A log that was cut between two batches looks intact, so compare its end with other files.
+    // A metadata log that was truncated at a batch boundary passes every CRC check. To detect that,
+    // compare its log end offset with the offsets of the metadata and producer state snapshots.
     // A running Kafka may truncate its log at any time, but never below a metadata snapshot.
     let reached = if tail == Tail::Complete { start.max(producer_snapshot) } else { start };
     replay
@@ -55,8 +56,9 @@ struct Files {
     snapshots: BTreeMap<LogEnd, PathBuf>,
     /// The segment files, by base offset.
     segments: BTreeMap<i64, PathBuf>,
-    /// The offset of the newest producer snapshot, or 0. Kafka writes one at the log end offset
-    /// when it rolls a segment or shuts down, and deletes it if it truncates the log.
+    /// The offset of the newest producer state snapshot (`.snapshot` file), or 0 if there is none.
+    /// Kafka writes one at the log end offset when it rolls a segment or shuts down, and deletes it
+    /// if it truncates the log.
     producer_snapshot: i64,
 }
 

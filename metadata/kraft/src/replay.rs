@@ -83,7 +83,7 @@ impl Replay {
         })
     }
 
-    /// Fails if the segments end before `offset`, which the log is known to have reached.
+    /// Fails if the metadata log's end offset is below `offset`, the offset of one of its snapshots.
     pub(crate) fn check_reaches(&self, offset: i64) -> Result<(), LogError> {
         let end = self.segments_end;
         match end >= offset {

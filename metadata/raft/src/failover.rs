@@ -28,7 +28,8 @@ pub(crate) struct Failover {
     campaigning: AtomicBool,
 }
 
-/// Reports a peer's AppendEntries stream as broken when it is dropped before its regular end.
+/// Starts a check of whether the raft leader has exited, if its AppendEntries stream is dropped
+/// without the leader having closed it.
 ///
 /// Waiting for a read error is not enough. When a connection closes, the response stream may be
 /// dropped first, and openraft then drops the request stream without reading it again.

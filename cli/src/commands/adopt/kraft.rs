@@ -166,7 +166,8 @@ impl Node {
     }
 
     /// Reads the node's metadata and translates its configuration, adding problems to `findings`.
-    /// Returns `None` if the metadata log cannot be read or is outdated.
+    /// Returns `None` if the KRaft metadata log cannot be read, or if it is stale because a Janus
+    /// broker has already started.
     async fn examine(
         &self,
         controllers: &[(i32, String)],
@@ -213,7 +214,8 @@ impl Node {
         if !self.log_dirs.is_empty() {
             let mismatches =
                 inventory::compare(&metadata.image, self.identity.node_id, &self.log_dirs);
-            // A running broker may be about to create or delete these logs.
+            // Only warn if the Kafka broker is running: it may not have created or deleted these
+            // partition directories yet.
             if is_running { &mut findings.warnings } else { &mut findings.blockers }
                 .extend(mismatches);
         }

@@ -117,7 +117,8 @@ impl Corruption {
         found
     }
 
-    /// The partition and broker of each corrupt batch that an assigned replica has not repaired.
+    /// The partition and broker of each injected corruption that is not repaired yet. Skips brokers
+    /// that are no longer in the partition's replica assignment.
     pub fn remaining(&self) -> impl Iterator<Item = (LogId, &Partition, i32)> {
         self.batches
             .iter()
