@@ -60,9 +60,8 @@ impl Trial {
         keeps(&check_principal)?;
         match self {
             Self::ClientAndServer => next.check_common_name(previous),
-            // The trust store has changed, so check that it still trusts this client's own
-            // certificate. That certificate stands in for those of the servers, which usually have
-            // the same issuer.
+            // The servers' certificates are not available here, but they usually have the same
+            // issuer as this client's. So check that the new trust store accepts the client's.
             Self::Client if next.pem.trusted != previous.pem.trusted => {
                 keeps(&|it| Self::ClientAndServer.run(it))
             }
