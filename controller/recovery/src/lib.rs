@@ -1,7 +1,7 @@
 //! The protocol behind `janus mode recover`.
 //!
 //! ```text
-//! survey: copies and logs --> plan (pure) --> operator confirms --> new quorum --> leaders from log ends
+//! survey copies and logs -> plan (pure) -> confirmation -> new quorum -> leaders from log ends
 //! ```
 //!
 //! Nothing changes before the operator has confirmed. If the store is intact, only the last step

@@ -116,7 +116,7 @@ impl Repeat<'_> {
             told("checking the history");
             let system = self.system.name();
             let cycle = self
-                .weigh(&evidence)
+                .evaluate(&evidence)
                 .with_context(|| format!("cannot verify the results of {system}"))?;
             Ok((cycle, evidence.load.history, evidence.recording.unwrap_or_default().events))
         });
@@ -318,7 +318,7 @@ impl Repeat<'_> {
         .ok()
     }
 
-    fn weigh(&self, evidence: &Evidence) -> Result<Cycle> {
+    fn evaluate(&self, evidence: &Evidence) -> Result<Cycle> {
         let Evidence { load, faults, complete, admin, said, cost, replicas_differ, .. } = evidence;
         let first = faults.first().context("no fault was injected")?;
         let fault_us = first.at_us;
