@@ -283,6 +283,12 @@ adoption-kraft: build-test-programs tools-test ## Adopt Kafka 4.3 and 3.9 cluste
 	        tests/compatibility/adoption_kraft.py $$libs $(RESULTS)/adoption-kraft || exit 1; \
 	done
 
+MIRRORMAKER_LIBS ?= $(HOME)/.cache/janus/mirrormaker/libs
+mirrormaker: build-test-programs tools-test ## Migrate from and to Kafka with MirrorMaker (root)
+	@tests/setup/jars tests/compatibility/mirrormaker/pom.xml $(MIRRORMAKER_LIBS)
+	JANUS_BIN_DIR=$(TESTING) tests/setup/isolate $(PYTHON_HOME)/bin/python -u \
+	    tests/compatibility/mirrormaker.py $(MIRRORMAKER_LIBS) $(RESULTS)/mirrormaker
+
 # The package is only unpacked, because installing it would start a service.
 PROMETHEUS_HOME ?= $(HOME)/.cache/janus/prometheus
 $(PROMETHEUS_HOME)/usr/bin/prometheus:

@@ -1,0 +1,182 @@
+"""Follows docs/operations/mirrormaker.md from Apache Kafka to Janus in both modes, and from Janus to Kafka."""
+
+import argparse
+import json
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+
+from servers import (
+    JAVA,
+    check_running,
+    cluster,
+    daemon,
+    empty_directory,
+    location,
+    require_private_network,
+    run,
+    wait_until,
+)
+
+GUIDE = Path(__file__).parents[2] / "docs/operations/mirrormaker.md"
+PARTITIONS = {"orders": 2, "payments": 1}
+LOG_START = 1000
+RETENTION = "123456789"
+JAAS = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="mirror" password="secret"'
+LOGIN = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.jaas.config": f"{JAAS};"}
+
+
+def janus(*arguments: str | Path) -> str:
+    return run(location("JANUS_BIN_DIR") / "janus", *arguments)
+
+
+class Cluster:
+    """A running cluster. `mirror_settings` are the client settings with which MirrorMaker connects to it."""
+
+    def __init__(self, bootstrap: str, mirror_settings: dict[str, str]) -> None:
+        self.bootstrap = bootstrap
+        self.mirror_settings = {"bootstrap.servers": bootstrap} | mirror_settings
+        self.client = {"bootstrap.servers": bootstrap, "log_level": 0}
+
+    def consumer(self, group: str) -> Consumer:
+        return Consumer(self.client | {"group.id": group, "enable.auto.commit": False, "enable.partition.eof": True})
+
+    def topics(self) -> set[str]:
+        topics = AdminClient(self.client).list_topics(timeout=60).topics
+        return {name for name in topics if not name.startswith("__")}
+
+    def read(self, topic: str, partition: int) -> dict[int, tuple]:
+        """The committed records by offset."""
+        consumer, records = self.consumer("reader"), {}
+        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
+        while (message := consumer.poll(60)) is not None and not message.error():
+            records[message.offset()] = (message.key(), message.value(), message.headers(), message.timestamp())
+        consumer.close()
+        assert message is not None, f"reading {topic}-{partition} timed out"
+        if message.error().code() != KafkaError._PARTITION_EOF:
+            raise KafkaException(message.error())
+        return records
+
+    def commit(self, group: str, offset: int) -> None:
+        consumer = self.consumer(group)
+        consumer.commit(offsets=[TopicPartition("orders", 0, offset)], asynchronous=False)
+        consumer.close()
+
+    def committed(self, group: str) -> int:
+        consumer = self.consumer(group)
+        [position] = consumer.committed([TopicPartition("orders", 0)], 60)
+        consumer.close()
+        return position.offset
+
+    def produce_orders(self, numbers: range) -> None:
+        producer = Producer(self.client | {"enable.idempotence": True})
+        for number in numbers:
+            producer.produce("orders", str(number), f"k{number}", number % 2, headers={"n": str(number)})
+        assert producer.flush(120) == 0
+
+    def fill(self) -> None:
+        admin = AdminClient(self.client)
+        topics = [NewTopic(name, count, config={"retention.ms": RETENTION}) for name, count in PARTITIONS.items()]
+        for created in admin.create_topics(topics).values():
+            created.result()
+        self.produce_orders(range(8000))
+        for deleted in admin.delete_records([TopicPartition("orders", 0, LOG_START)]).values():
+            deleted.result()
+        producer = Producer(self.client | {"transactional.id": "payments"})
+        producer.init_transactions()
+        for value, end in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
+            producer.begin_transaction()
+            producer.produce("payments", value)
+            producer.flush()
+            end()
+        self.commit("billing", 4000)
+        self.commit("behind", 3000)
+
+    def last_offset(self, topic: str, partition: int) -> int:
+        options = ("--partition", str(partition), "--offset", "-1000", "--until-end", "--format", "%o")
+        return int(janus("--bootstrap", self.bootstrap, "consume", topic, *options).splitlines()[-1])
+
+    def copied_offsets(self) -> dict[tuple[str, int], int]:
+        options = ("--from-beginning", "--until-end", "--format", r"%k\t%v")
+        offsets = {}
+        for line in janus("--bootstrap", self.bootstrap, "consume", "mm2-offsets.old.internal", *options).splitlines():
+            (connector, place), value = map(json.loads, line.split("\t"))
+            if connector == "MirrorSourceConnector":
+                offsets[place["topic"], place["partition"]] = value["offset"]
+        return offsets
+
+
+@contextmanager
+def start(system: str, root: Path) -> Iterator[Cluster]:
+    """Three brokers. On Kafka, MirrorMaker must log in."""
+    if system == "kafka":
+        addresses = "PLAINTEXT://localhost:700{0},SASL_PLAINTEXT://localhost:710{0}"
+        listeners = [{"listeners": addresses.format(node)} for node in (1, 2, 3)]
+        shared = {
+            "sasl.enabled.mechanisms": "PLAIN",
+            "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'{JAAS} user_mirror="secret";',
+        }
+        with cluster(system, root, listeners, shared):
+            yield Cluster("localhost:7001", LOGIN | {"bootstrap.servers": "localhost:7101"})
+        return
+    janus("up", "--detach", "--data", root / "janus", "--mode", system, "--controllers=1")
+    try:
+        yield Cluster("localhost:9092", {})
+    finally:
+        janus("down", "--data", root / "janus")
+
+
+def migrate(old: Cluster, new: Cluster, libs: Path, root: Path) -> None:
+    old.fill()
+    [guide] = re.findall(r"```properties\n(.*?)```", GUIDE.read_text(), re.DOTALL)
+    clusters = {"old": old, "new": new}
+    own = [f"{name}.{key}={value}\n" for name, it in clusters.items() for key, value in it.mirror_settings.items()]
+    file = root / "mirrormaker.properties"
+    file.write_text(guide + "".join(own))
+
+    main = "org.apache.kafka.connect.mirror.MirrorMaker"
+    with daemon(root / "mirrormaker", *JAVA, "-cp", f"{libs}/*", main, file, "--clusters", "new"):
+
+        def wait_for(what: str, done) -> None:
+            wait_until(what, lambda: check_running(root) or done(), interval=2)
+
+        wait_for("the topics", lambda: new.topics() >= set(PARTITIONS))
+        old.produce_orders(range(8000, 10_000))
+        old.commit("billing", 5000)
+        records = {(topic, it): old.read(topic, it) for topic, count in PARTITIONS.items() for it in range(count)}
+        last_offsets = {place: old.last_offset(*place) for place in records}
+        wait_for("the records", lambda: new.copied_offsets() == last_offsets)
+        wait_for("the group that is at the end", lambda: new.committed("billing") == 5000 - LOG_START)
+        wait_for("the group that is behind", lambda: new.committed("behind") >= 0)
+
+    for place, expected in records.items():
+        assert new.read(*place) == dict(enumerate(expected.values())), place
+    assert [it[1] for it in records["payments", 0].values()] == [b"committed"]
+    admin = AdminClient(new.client)
+    [config] = admin.describe_configs([ConfigResource("topic", "orders")]).values()
+    assert config.result()["retention.ms"].value == RETENTION
+    assert old.topics() == set(PARTITIONS), old.topics()
+    repeated = 3000 - LOG_START - new.committed("behind")
+    assert repeated >= 0, "the group would skip records"
+    print(f"{sum(map(len, records.values()))} records are equal; the group that was behind repeats {repeated}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("libs", type=Path, help="the directory of MirrorMaker's jars")
+    parser.add_argument("out", type=Path, help="directory for the servers' data and logs")
+    options = parser.parse_args()
+    require_private_network()
+    for source, target in (("kafka", "raft"), ("kafka", "zookeeper"), ("raft", "kafka")):
+        print(f"from {source} to {target}: ", end="")
+        root = empty_directory(options.out.resolve() / f"{source}-{target}")
+        with start(source, root) as old, start(target, root) as new:
+            migrate(old, new, options.libs, root)
+
+
+if __name__ == "__main__":
+    main()
