@@ -2,7 +2,9 @@
 
 import argparse
 import json
+import random
 import re
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -23,9 +25,13 @@ from servers import (
 )
 
 GUIDE = Path(__file__).parents[2] / "docs/operations/mirrormaker.md"
-PARTITIONS = {"orders": 2, "payments": 1}
+# The last partition of `orders` stays empty.
+PARTITIONS = {"orders": 3, "payments": 1}
+# MirrorMaker's default excludes a group with this prefix.
+GROUP = "connect-billing"
 LOG_START = 1000
-RETENTION = "123456789"
+MAX_MESSAGE_BYTES = "4000000"
+MONTH_MS = 30 * 86_400_000
 JAAS = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="mirror" password="secret"'
 LOGIN = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.jaas.config": f"{JAAS};"}
 
@@ -41,6 +47,9 @@ class Cluster:
         self.bootstrap = bootstrap
         self.mirror_settings = {"bootstrap.servers": bootstrap} | mirror_settings
         self.client = {"bootstrap.servers": bootstrap, "log_level": 0}
+
+    def janus(self, *arguments: str) -> str:
+        return janus("--bootstrap", self.bootstrap, *arguments)
 
     def consumer(self, group: str) -> Consumer:
         return Consumer(self.client | {"group.id": group, "enable.auto.commit": False, "enable.partition.eof": True})
@@ -63,12 +72,13 @@ class Cluster:
 
     def commit(self, group: str, offset: int) -> None:
         consumer = self.consumer(group)
-        consumer.commit(offsets=[TopicPartition("orders", 0, offset)], asynchronous=False)
+        offsets = [TopicPartition("orders", 0, offset), TopicPartition("orders", 2, 0)]
+        consumer.commit(offsets=offsets, asynchronous=False)
         consumer.close()
 
-    def committed(self, group: str) -> int:
+    def committed(self, group: str, partition: int = 0) -> int:
         consumer = self.consumer(group)
-        [position] = consumer.committed([TopicPartition("orders", 0)], 60)
+        [position] = consumer.committed([TopicPartition("orders", partition)], 60)
         consumer.close()
         return position.offset
 
@@ -78,14 +88,25 @@ class Cluster:
             producer.produce("orders", str(number), f"k{number}", number % 2, headers={"n": str(number)})
         assert producer.flush(120) == 0
 
+    def produce_unusual_records(self) -> None:
+        """Records that MirrorMaker cannot copy with its defaults."""
+        producer = Producer(self.client | {"message.max.bytes": 10_000_000, "compression.type": "zstd"})
+        month_ago = int(time.time() * 1000) - MONTH_MS
+        for value in (b"old", random.Random(1).randbytes(2_000_000), bytes(6_000_000)):
+            producer.produce("payments", value, timestamp=month_ago)
+            assert producer.flush(120) == 0
+        self.janus("config", "set", "topic", "payments", "message.timestamp.before.max.ms=3600000")
+
     def fill(self) -> None:
         admin = AdminClient(self.client)
-        topics = [NewTopic(name, count, config={"retention.ms": RETENTION}) for name, count in PARTITIONS.items()]
+        overrides = {"max.message.bytes": MAX_MESSAGE_BYTES}
+        topics = [NewTopic(name, count, config=overrides) for name, count in PARTITIONS.items()]
         for created in admin.create_topics(topics).values():
             created.result()
         self.produce_orders(range(8000))
         for deleted in admin.delete_records([TopicPartition("orders", 0, LOG_START)]).values():
             deleted.result()
+        self.produce_unusual_records()
         producer = Producer(self.client | {"transactional.id": "payments"})
         producer.init_transactions()
         for value, end in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
@@ -93,17 +114,18 @@ class Cluster:
             producer.produce("payments", value)
             producer.flush()
             end()
-        self.commit("billing", 4000)
+        self.commit(GROUP, 4000)
         self.commit("behind", 3000)
 
-    def last_offset(self, topic: str, partition: int) -> int:
+    def last_offset(self, topic: str, partition: int) -> int | None:
         options = ("--partition", str(partition), "--offset", "-1000", "--until-end", "--format", "%o")
-        return int(janus("--bootstrap", self.bootstrap, "consume", topic, *options).splitlines()[-1])
+        offsets = self.janus("consume", topic, *options).splitlines()
+        return int(offsets[-1]) if offsets else None
 
     def copied_offsets(self) -> dict[tuple[str, int], int]:
         options = ("--from-beginning", "--until-end", "--format", r"%k\t%v")
         offsets = {}
-        for line in janus("--bootstrap", self.bootstrap, "consume", "mm2-offsets.old.internal", *options).splitlines():
+        for line in self.janus("consume", "mm2-offsets.old.internal", *options).splitlines():
             (connector, place), value = map(json.loads, line.split("\t"))
             if connector == "MirrorSourceConnector":
                 offsets[place["topic"], place["partition"]] = value["offset"]
@@ -131,6 +153,8 @@ def start(system: str, root: Path) -> Iterator[Cluster]:
 
 
 def migrate(old: Cluster, new: Cluster, libs: Path, root: Path) -> None:
+    for it in (old, new):
+        it.janus("config", "set", "broker", "default", "log.retention.ms=-1")
     old.fill()
     [guide] = re.findall(r"```properties\n(.*?)```", GUIDE.read_text(), re.DOTALL)
     clusters = {"old": old, "new": new}
@@ -139,26 +163,31 @@ def migrate(old: Cluster, new: Cluster, libs: Path, root: Path) -> None:
     file.write_text(guide + "".join(own))
 
     main = "org.apache.kafka.connect.mirror.MirrorMaker"
-    with daemon(root / "mirrormaker", *JAVA, "-cp", f"{libs}/*", main, file, "--clusters", "new"):
+    with daemon(root / "mirrormaker", *JAVA, "-cp", f"{libs}/*", main, file):
 
         def wait_for(what: str, done) -> None:
             wait_until(what, lambda: check_running(root) or done(), interval=2)
 
         wait_for("the topics", lambda: new.topics() >= set(PARTITIONS))
         old.produce_orders(range(8000, 10_000))
-        old.commit("billing", 5000)
+        old.commit(GROUP, 5000)
+        assert "Ongoing" not in old.janus("transactions", "list")
         records = {(topic, it): old.read(topic, it) for topic, count in PARTITIONS.items() for it in range(count)}
-        last_offsets = {place: old.last_offset(*place) for place in records}
+        last_offsets = {place: offset for place in records if (offset := old.last_offset(*place)) is not None}
         wait_for("the records", lambda: new.copied_offsets() == last_offsets)
-        wait_for("the group that is at the end", lambda: new.committed("billing") == 5000 - LOG_START)
+        wait_for("the group that is at the end", lambda: new.committed(GROUP) == 5000 - LOG_START)
         wait_for("the group that is behind", lambda: new.committed("behind") >= 0)
 
     for place, expected in records.items():
         assert new.read(*place) == dict(enumerate(expected.values())), place
-    assert [it[1] for it in records["payments", 0].values()] == [b"committed"]
+    assert [len(it[1]) for it in records["payments", 0].values()] == [3, 2_000_000, 6_000_000, len("committed")]
+    assert new.committed(GROUP, partition=2) < 0
+    new.janus("groups", "reset-offsets", GROUP, "--topic=orders", "--partition=2", "--to=earliest", "--execute")
+    assert (new.committed(GROUP), new.committed(GROUP, partition=2)) == (5000 - LOG_START, 0)
     admin = AdminClient(new.client)
     [config] = admin.describe_configs([ConfigResource("topic", "orders")]).values()
-    assert config.result()["retention.ms"].value == RETENTION
+    assert config.result()["max.message.bytes"].value == MAX_MESSAGE_BYTES
+    assert config.result()["retention.ms"].value == "-1"
     assert old.topics() == set(PARTITIONS), old.topics()
     repeated = 3000 - LOG_START - new.committed("behind")
     assert repeated >= 0, "the group would skip records"
