@@ -21,7 +21,7 @@ impl Client {
         let mut wait = self.wait_policy.wait();
         while cordoned && !self.is_cordoned(broker).await? {
             wait.still_waiting(&format!("broker {broker} does not report {KEY}"))?;
-            tokio::time::sleep(crate::RETRY_INTERVAL).await;
+            tokio::time::sleep(crate::routing::RETRY_INTERVAL).await;
         }
         Ok(())
     }

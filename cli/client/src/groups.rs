@@ -8,14 +8,19 @@ use kafka::messages::list_groups::ListedGroup;
 use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponse};
 use kafka::messages::{
-    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest,
-    DeleteGroupsResponse, DescribeGroupsRequest, ListGroupsRequest, MetadataResponse,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolAssignment,
+    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    ListGroupsRequest, MetadataResponse, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetFetchRequest,
 };
 use kafka::{Data, ErrorCode};
 use serde::Serialize;
 
-use crate::{Client, EARLIEST, LATEST, Offsets, PartitionName, Position, RETRY_INTERVAL, check};
+use crate::Destination::GroupCoordinator;
+use crate::routing::check_ready;
+use crate::{
+    Client, ClientError, EARLIEST, Isolation, LATEST, PartitionName, Position, Routed, check,
+};
 
 /// A group, its members and its offsets.
 #[derive(Clone, Debug, Serialize)]
@@ -97,33 +102,49 @@ pub struct Reset {
 }
 
 impl Client {
-    /// The groups that a broker coordinates. Retries on COORDINATOR_LOAD_IN_PROGRESS.
-    pub async fn list_groups(&mut self, broker: i32) -> Result<Vec<ListedGroup>> {
+    /// Every group by its ID, with the ID of its coordinator.
+    pub async fn list_groups(&mut self) -> Result<BTreeMap<String, (i32, ListedGroup)>> {
         let mut wait = self.wait_policy.wait();
         loop {
-            let response = self.call_broker(broker, &ListGroupsRequest::default()).await?;
-            let error = ErrorCode::from(response.error_code);
-            if error != ErrorCode::CoordinatorLoadInProgress {
-                check(
-                    format!("cannot list the groups of broker {broker}"),
-                    response.error_code,
-                    None,
-                )?;
-                return Ok(response.groups);
+            match self.try_list_groups().await {
+                Ok(groups) => return Ok(groups),
+                Err(error) => self.prepare_retry(&mut wait, error).await?,
             }
-            wait.still_waiting(&format!(
-                "broker {broker} is still loading group metadata: {error}"
-            ))?;
-            tokio::time::sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    /// Queries every broker, because each lists only the groups that it coordinates.
+    async fn try_list_groups(&mut self) -> Result<BTreeMap<String, (i32, ListedGroup)>> {
+        let mut all = BTreeMap::new();
+        for broker in Vec::from_iter(self.brokers()) {
+            let listed = self.call_broker(broker, &ListGroupsRequest::default()).await?;
+            let code = listed.error_code;
+            check_ready(code, || format!("broker {broker} is still loading group metadata"))?;
+            check(format!("cannot list the groups of broker {broker}"), code, None)?;
+            all.extend(listed.groups.into_iter().map(|it| (it.group_id.to_string(), (broker, it))));
+        }
+        Ok(all)
+    }
+
+    /// Finds a group's coordinator, and waits until it has loaded the group.
+    pub async fn coordinator(&mut self, group: &str) -> Result<i32> {
+        Ok(self.call_describe_groups(group).await?.broker)
+    }
+
+    async fn call_describe_groups(
+        &mut self,
+        group: &str,
+    ) -> Result<Routed<DescribeGroupsResponse>> {
+        let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
+        let code = |it: &DescribeGroupsResponse| it.groups.first().map_or(0, |it| it.error_code);
+        self.route(GroupCoordinator(group), &request, code).await
     }
 
     /// Describes a group's state, members, offsets and lag.
     pub async fn describe_group(&mut self, name: &str) -> Result<Group> {
-        let coordinator = self.coordinator(name).await?;
-        let mut group = match self.describe_consumer_group(coordinator, name).await? {
+        let mut group = match self.describe_consumer_group(name).await? {
             Some(group) => group,
-            None => self.describe_classic_group(coordinator, name).await?,
+            None => self.describe_classic_group(name).await?,
         };
         let committed = self.committed_offsets(name).await?;
         let assigned = group.members.iter().flat_map(|member| member.partitions.iter().cloned());
@@ -155,14 +176,20 @@ impl Client {
 
     /// Describes a KIP-848 group. `None` for a classic group, or if the broker does not support
     /// ConsumerGroupDescribe.
-    async fn describe_consumer_group(
-        &mut self,
-        coordinator: i32,
-        group: &str,
-    ) -> Result<Option<Group>> {
+    async fn describe_consumer_group(&mut self, group: &str) -> Result<Option<Group>> {
         let request =
             ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-        let Ok(response) = self.call_broker(coordinator, &request).await else { return Ok(None) };
+        let code =
+            |it: &ConsumerGroupDescribeResponse| it.groups.first().map_or(0, |it| it.error_code);
+        let Routed { broker: coordinator, response, .. } = match self
+            .route(GroupCoordinator(group), &request, code)
+            .await
+        {
+            Err(error) if matches!(error.downcast_ref(), Some(ClientError::Unsupported { .. })) => {
+                return Ok(None);
+            }
+            routed => routed?,
+        };
         let found = response
             .groups
             .into_iter()
@@ -213,9 +240,8 @@ impl Client {
         }))
     }
 
-    async fn describe_classic_group(&mut self, coordinator: i32, group: &str) -> Result<Group> {
-        let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
-        let response = self.call_broker(coordinator, &request).await?;
+    async fn describe_classic_group(&mut self, group: &str) -> Result<Group> {
+        let Routed { broker: coordinator, response, .. } = self.call_describe_groups(group).await?;
         let found = response
             .groups
             .into_iter()
@@ -256,7 +282,7 @@ impl Client {
         let request = OffsetFetchRequest { groups: vec![wanted], ..Default::default() };
         let code =
             |response: &OffsetFetchResponse| response.groups.first().map_or(0, |it| it.error_code);
-        let response = self.call_coordinator(group, &request, code).await?;
+        let response = self.route(GroupCoordinator(group), &request, code).await?.response;
         let found = response.groups.first().context("the response does not include the group")?;
         check(format!("cannot read the offsets of group '{group}'"), found.error_code, None)?;
         let mut committed = BTreeMap::new();
@@ -286,10 +312,12 @@ impl Client {
         let mut metadata = self.metadata(Some(&[topic.to_owned()])).await?;
         narrow(&mut metadata, topic, partition)?;
         let before = self.committed_offsets(group).await?;
-        let first = known(self.offsets(&metadata, EARLIEST).await?)?;
-        let end = known(self.offsets(&metadata, LATEST).await?)?;
+        let first = self.all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
+        let end = self.all_offsets(&metadata, LATEST, Isolation::Uncommitted).await?;
         let at_time = match position {
-            Position::TimestampMs(time_ms) => known(self.offsets(&metadata, time_ms).await?)?,
+            Position::TimestampMs(time_ms) => {
+                self.all_offsets(&metadata, time_ms, Isolation::Uncommitted).await?
+            }
             _ => BTreeMap::new(),
         };
         let mut after = BTreeMap::new();
@@ -345,7 +373,7 @@ impl Client {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.map(|partition| partition.error_code).find(|code| *code != 0).unwrap_or(0)
         };
-        let response = self.call_coordinator(group, &request, code).await?;
+        let response = self.route(GroupCoordinator(group), &request, code).await?.response;
         for it in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let partition = it.partition_index;
             let what =
@@ -361,8 +389,12 @@ impl Client {
         let code = |response: &DeleteGroupsResponse| {
             response.results.first().map_or(0, |result| result.error_code)
         };
-        let response = self.call_coordinator(group, &request, code).await?;
+        let Routed { response, is_repeated, .. } =
+            self.route(GroupCoordinator(group), &request, code).await?;
         let result = response.results.first().context("the response does not include the group")?;
+        if is_repeated && result.error_code == ErrorCode::GroupIdNotFound.code() {
+            return Ok(());
+        }
         check(format!("cannot delete group '{group}'"), result.error_code, None)
     }
 }
@@ -403,13 +435,4 @@ fn narrow(metadata: &mut MetadataResponse, name: &str, partition: Option<i32>) -
         }
     }
     Ok(())
-}
-
-/// Unwraps the ListOffsets result of each partition. Fails if any partition has an error.
-fn known(offsets: Offsets) -> Result<GroupOffsets> {
-    let each = offsets.into_iter().map(|((topic, partition), offset)| match offset {
-        Ok(offset) => Ok(((topic, partition), offset)),
-        Err(error) => bail!("cannot find the offsets of {topic}-{partition}: {error}"),
-    });
-    each.collect()
 }

@@ -10,9 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use kafka::messages::metadata::MetadataRequestTopic;
-use kafka::messages::{
-    DescribeGroupsRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
-};
+use kafka::messages::{MetadataRequest, MetadataResponse};
 use kafka::{ErrorCode, Request};
 
 mod acls;
@@ -32,6 +30,7 @@ mod offsets;
 mod position;
 mod propagation;
 mod reassignment;
+mod routing;
 mod strays;
 mod throttle;
 mod topics;
@@ -53,6 +52,7 @@ pub use offsets::{EARLIEST, Isolation, LATEST, Offsets, PartitionName};
 pub use planner as placement;
 pub use position::Position;
 pub use reassignment::{Elections, Layout, MoveProgress};
+pub use routing::{Destination, Routed};
 pub use topics::NewTopic;
 pub use wait::{Wait, WaitPolicy};
 
@@ -64,10 +64,8 @@ pub const ADMIN_TIMEOUT_MS: i32 = 20_000;
 /// Timeout for connection setup, including ApiVersions. A hung broker stays in the metadata until
 /// it is fenced.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// After waiting this long, the client diagnoses the cause and retries less often.
 const LONG_WAIT: Duration = Duration::from_secs(2);
-const LONG_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for fresher metadata from another broker, which may be paused.
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(1);
 const ACL_ADVICE: &str = "an administrator can grant access with `janus acls add`";
@@ -185,144 +183,41 @@ impl Client {
         }
     }
 
-    /// Sends a request to the given broker.
+    /// Sends a request to the given broker, once.
     pub async fn call_broker<R: Request>(&mut self, id: i32, request: &R) -> Result<R::Response> {
-        let address = self.brokers.get(&id).with_context(|| {
-            let known: Vec<String> = self.brokers().map(|id| id.to_string()).collect();
-            format!("broker {id} is not available; available brokers: {}", known.join(", "))
-        })?;
-        let connection = match self.connections.entry(id) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(
-                connect_to_broker(address, &self.credentials, self.wait_policy.call_timeout())
-                    .await?,
-            ),
-        };
-        let answer = connection.call(request).await;
+        let answer = self.connection(id).await?.call(request).await;
         if answer.is_err() {
             self.connections.remove(&id);
         }
         Ok(answer?)
     }
 
-    /// Sends a request to the broker that Metadata names as the controller, as admin clients do.
+    async fn connection(&mut self, id: i32) -> Result<&mut Connection> {
+        let address = self.brokers.get(&id).ok_or_else(|| {
+            let known: Vec<String> = self.brokers().map(|id| id.to_string()).collect();
+            let known = known.join(", ");
+            routing::NotReady(format!("broker {id} is not available; available brokers: {known}"))
+        })?;
+        Ok(match self.connections.entry(id) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(
+                connect_to_broker(address, &self.credentials, self.wait_policy.call_timeout())
+                    .await?,
+            ),
+        })
+    }
+
+    /// Sends a request once to the broker that Metadata names as the controller. It is for health
+    /// checks, which must not wait; commands use [`Self::administer`].
     pub async fn call_controller<R: Request>(&mut self, request: &R) -> Result<R::Response> {
-        match self.controller.filter(|id| self.brokers.contains_key(id)) {
+        match self.controller() {
             Some(id) => self.call_broker(id, request).await,
             None => self.call(request).await,
         }
     }
 
-    /// Sends an admin request to the controller. `code` extracts the response's error code. On
-    /// NOT_CONTROLLER, refreshes the metadata and retries.
-    pub async fn administer<R: Request>(
-        &mut self,
-        request: &R,
-        code: impl Fn(&R::Response) -> i16,
-    ) -> Result<R::Response> {
-        Ok(self.administer_again(request, code).await?.0)
-    }
-
-    /// Like [`Self::administer`], but also returns whether it retried. If so, an earlier attempt
-    /// may have been applied despite its error.
-    pub(crate) async fn administer_again<R: Request>(
-        &mut self,
-        request: &R,
-        code: impl Fn(&R::Response) -> i16,
-    ) -> Result<(R::Response, bool)> {
-        let mut wait = self.wait_policy.wait();
-        let mut again = false;
-        loop {
-            let response = self.call_controller(request).await?;
-            if ErrorCode::from(code(&response)) != ErrorCode::NotController {
-                return Ok((response, again));
-            }
-            again = true;
-            wait.still_waiting("no broker can reach an active controller")?;
-            tokio::time::sleep(RETRY_INTERVAL).await;
-            self.metadata(Some(&[])).await?;
-        }
-    }
-
-    /// Finds a group's coordinator. Retries while it is unavailable or still loading.
-    pub async fn coordinator(&mut self, group: &str) -> Result<i32> {
-        let mut wait = self.wait_policy.wait();
-        loop {
-            match self.try_coordinator(group).await? {
-                Ok(id) => return Ok(id),
-                Err(error) if coordinator_is_missing(error) => {
-                    self.wait_for_coordinator(&mut wait, group, error).await?;
-                }
-                Err(error @ ErrorCode::GroupAuthorizationFailed) => {
-                    bail!("not authorized to access group '{group}' ({error}); {ACL_ADVICE}")
-                }
-                Err(error) => bail!("no coordinator for group '{group}': {error}"),
-            }
-        }
-    }
-
-    async fn wait_for_coordinator(
-        &mut self,
-        wait: &mut Wait,
-        group: &str,
-        error: ErrorCode,
-    ) -> Result<()> {
-        let mut reason = format!("group '{group}' has no coordinator: {error}");
-        let is_long = wait.waited() >= LONG_WAIT;
-        if is_long && let Some(problem) = self.diagnose_group(group).await {
-            reason = problem;
-        }
-        wait.still_waiting(&reason)?;
-        let pause = if is_long { LONG_RETRY_INTERVAL } else { RETRY_INTERVAL };
-        tokio::time::sleep(pause).await;
-        Ok(())
-    }
-
-    /// Sends a request to a group's coordinator. `code` extracts the response's error code. Retries
-    /// while the coordinator has moved, is loading, or has too few in-sync replicas.
-    pub async fn call_coordinator<R: Request>(
-        &mut self,
-        group: &str,
-        request: &R,
-        code: impl Fn(&R::Response) -> i16,
-    ) -> Result<R::Response> {
-        let mut wait = self.wait_policy.wait();
-        loop {
-            let coordinator = self.coordinator(group).await?;
-            let response = self.call_broker(coordinator, request).await?;
-            let error = ErrorCode::from(code(&response));
-            if !coordinator_is_missing(error) {
-                return Ok(response);
-            }
-            self.wait_for_coordinator(&mut wait, group, error).await?;
-        }
-    }
-
-    async fn try_coordinator(
-        &mut self,
-        group: &str,
-    ) -> Result<std::result::Result<i32, ErrorCode>> {
-        let request =
-            FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
-        let response = self.call(&request).await?;
-        let found =
-            response.coordinators.first().context("the response does not include a coordinator")?;
-        let (id, error) = (found.node_id, ErrorCode::from(found.error_code));
-        if error != ErrorCode::None {
-            return Ok(Err(error));
-        }
-        if !self.brokers.contains_key(&id) {
-            self.metadata(Some(&[])).await?;
-        }
-        // Check with DescribeGroups that the coordinator is ready. FindCoordinator returns a broker
-        // before it has loaded the offsets partition.
-        let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
-        let response = self.call_broker(id, &request).await?;
-        let group = response.groups.first().context("the response does not include the group")?;
-        Ok(match ErrorCode::from(group.error_code) {
-            error if coordinator_is_missing(error) => Err(error),
-            _ => Ok(id),
-        })
+    fn controller(&self) -> Option<i32> {
+        self.controller.filter(|id| self.brokers.contains_key(id))
     }
 }
 
@@ -346,16 +241,6 @@ fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
         allow_auto_topic_creation: false,
         ..Default::default()
     }
-}
-
-/// Whether to look up the coordinator again and retry.
-fn coordinator_is_missing(error: ErrorCode) -> bool {
-    matches!(
-        error,
-        ErrorCode::CoordinatorNotAvailable
-            | ErrorCode::CoordinatorLoadInProgress
-            | ErrorCode::NotCoordinator
-    )
 }
 
 /// Converts a response's error code into an error that names the operation and the cause.

@@ -1,13 +1,14 @@
 //! Looks up partition offsets with ListOffsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use kafka::ErrorCode;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::{ListOffsetsRequest, MetadataResponse};
 
-use super::Client;
+use crate::Client;
+use crate::routing::NotReady;
 
 /// The ListOffsets timestamp for the end offset.
 pub const LATEST: i64 = -1;
@@ -40,7 +41,7 @@ pub type Offsets = BTreeMap<PartitionName, std::result::Result<i64, ErrorCode>>;
 impl Client {
     /// The offset of the first record at or after a timestamp ([`LATEST`], [`EARLIEST`], or
     /// milliseconds) for every partition of the topics in `metadata`. Past the last record the
-    /// offset is -1.
+    /// offset is -1. Follows leaders that move, but does not wait for a partition that has none.
     pub async fn offsets(
         &mut self,
         metadata: &MetadataResponse,
@@ -56,18 +57,67 @@ impl Client {
         timestamp: i64,
         isolation: Isolation,
     ) -> Result<Offsets> {
-        let mut offsets = Offsets::new();
-        let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<i32>>> = BTreeMap::new();
-        for topic in &metadata.topics {
-            let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-            for partition in &topic.partitions {
-                let number = partition.partition_index;
-                if partition.leader_id < 0 {
-                    offsets.insert((name.clone(), number), Err(ErrorCode::LeaderNotAvailable));
-                    continue;
-                }
-                let topics = by_leader.entry(partition.leader_id).or_default();
-                topics.entry(name.clone()).or_default().push(number);
+        let has_moved = |error| error == ErrorCode::NotLeaderOrFollower;
+        self.list_offsets(metadata, timestamp, isolation, has_moved).await
+    }
+
+    /// Like [`Self::visible_offsets`], but waits until every partition has returned its offset.
+    pub async fn all_offsets(
+        &mut self,
+        metadata: &MetadataResponse,
+        timestamp: i64,
+        isolation: Isolation,
+    ) -> Result<BTreeMap<PartitionName, i64>> {
+        let offsets =
+            self.list_offsets(metadata, timestamp, isolation, ErrorCode::retriable).await?;
+        let each = offsets.into_iter().map(|(name, offset)| match offset {
+            Ok(offset) => Ok((name, offset)),
+            Err(error) => Err(anyhow!(why_unknown(&name, error))),
+        });
+        each.collect()
+    }
+
+    async fn list_offsets(
+        &mut self,
+        metadata: &MetadataResponse,
+        timestamp: i64,
+        isolation: Isolation,
+        is_retried: fn(ErrorCode) -> bool,
+    ) -> Result<Offsets> {
+        let (mut pending, mut offsets) = (leaders(metadata), Offsets::new());
+        let mut wait = self.wait_policy.wait();
+        loop {
+            let asked = self.ask_leaders(&pending, timestamp, isolation, &mut offsets).await;
+            pending.retain(|name, _| offsets.get(name).is_none_or(|it| it.is_err_and(is_retried)));
+            let failed = pending.keys().find_map(|name| Some((name, offsets.get(name)?.err()?)));
+            let error = match (asked, failed) {
+                (Err(error), _) => error,
+                (Ok(()), Some((name, error))) => NotReady(why_unknown(name, error)).into(),
+                (Ok(()), None) => return Ok(offsets),
+            };
+            self.prepare_retry(&mut wait, error).await?;
+            let topics = BTreeSet::from_iter(pending.keys().map(|(topic, _)| topic.clone()));
+            let current = leaders(&self.metadata(Some(&Vec::from_iter(topics))).await?);
+            for (name, leader) in &mut pending {
+                *leader = current.get(name).copied().unwrap_or(-1);
+            }
+        }
+    }
+
+    /// Asks each leader once, and adds its answers to `offsets`.
+    async fn ask_leaders(
+        &mut self,
+        leaders: &BTreeMap<PartitionName, i32>,
+        timestamp: i64,
+        isolation: Isolation,
+        offsets: &mut Offsets,
+    ) -> Result<()> {
+        let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+        for (name, &leader) in leaders {
+            if leader < 0 {
+                offsets.insert(name.clone(), Err(ErrorCode::LeaderNotAvailable));
+            } else {
+                by_leader.entry(leader).or_default().entry(&name.0).or_default().push(name.1);
             }
         }
         for (leader, topics) in by_leader {
@@ -99,6 +149,19 @@ impl Client {
                 }
             }
         }
-        Ok(offsets)
+        Ok(())
     }
+}
+
+/// The leader of each partition in `metadata`; negative if it has none.
+fn leaders(metadata: &MetadataResponse) -> BTreeMap<PartitionName, i32> {
+    let partitions = metadata.topics.iter().flat_map(|topic| {
+        let name = topic.name.as_deref().unwrap_or_default();
+        topic.partitions.iter().map(|it| ((name.to_owned(), it.partition_index), it.leader_id))
+    });
+    partitions.collect()
+}
+
+fn why_unknown((topic, partition): &PartitionName, error: ErrorCode) -> String {
+    format!("cannot find the offsets of {topic}-{partition}: {error}")
 }

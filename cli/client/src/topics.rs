@@ -10,7 +10,7 @@ use kafka::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 
-use crate::{ADMIN_TIMEOUT_MS, Client, check, nearest_key};
+use crate::{ADMIN_TIMEOUT_MS, Client, Destination, Routed, check, nearest_key};
 
 /// The name, partition count, replication factor and configs of a topic to create.
 #[derive(Clone, Debug, Default)]
@@ -45,11 +45,12 @@ impl Client {
         };
         let code =
             |response: &CreateTopicsResponse| response.topics.first().map_or(0, |it| it.error_code);
-        let (response, again) = self.administer_again(&request, code).await?;
+        let Routed { response, is_repeated, .. } =
+            self.route(Destination::Controller, &request, code).await?;
         let result = response.topics.first().context("the response does not include the topic")?;
         let exists = ErrorCode::from(result.error_code) == ErrorCode::TopicAlreadyExists;
-        if exists && (may_exist || again) {
-            return Ok(again);
+        if exists && (may_exist || is_repeated) {
+            return Ok(is_repeated);
         }
         let what = format!("cannot create topic '{}'", topic.name);
         let outcome = check(what, result.error_code, result.error_message.as_deref());
@@ -91,9 +92,11 @@ impl Client {
         let code = |response: &DeleteTopicsResponse| {
             response.responses.first().map_or(0, |it| it.error_code)
         };
-        let (response, again) = self.administer_again(&request, code).await?;
+        let Routed { response, is_repeated, .. } =
+            self.route(Destination::Controller, &request, code).await?;
         let is_gone = |code: i16| ErrorCode::from(code) == ErrorCode::UnknownTopicOrPartition;
-        for result in response.responses.iter().filter(|it| !again || !is_gone(it.error_code)) {
+        for result in response.responses.iter().filter(|it| !is_repeated || !is_gone(it.error_code))
+        {
             let what =
                 format!("cannot delete topic '{}'", result.name.as_deref().unwrap_or_default());
             check(what, result.error_code, result.error_message.as_deref())?;

@@ -4,21 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail};
+use kafka::ErrorCode;
 use kafka::messages::describe_producers::TopicRequest;
 use kafka::messages::describe_transactions::TransactionState;
 use kafka::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka::messages::{
-    DescribeProducersRequest, DescribeTransactionsRequest, FindCoordinatorRequest,
-    InitProducerIdRequest, ListTransactionsRequest, WriteTxnMarkersRequest,
+    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest,
+    ListTransactionsRequest, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use kafka::{ErrorCode, Request};
 use serde::Serialize;
 
 use crate::internal_topics::TRANSACTION_STATE_TOPIC;
-use crate::{Client, PartitionName, RETRY_INTERVAL, check, coordinator_is_missing};
+use crate::routing::{check_ready, known_leader};
+use crate::{Client, Destination, PartitionName, Routed, check};
 
-/// FindCoordinator's key type for a transactional id.
-const TRANSACTION_KEY: i8 = 1;
 /// The maximum number of transactional IDs in one DescribeTransactions request.
 const DESCRIBED_MAX: usize = 1_000;
 
@@ -90,42 +89,38 @@ impl Client {
         };
         let mut wait = self.wait_policy.wait();
         loop {
-            match self.try_list_transactions(&request).await? {
+            match self.try_list_transactions(&request).await {
                 Ok(transactions) => return Ok(transactions),
-                Err(error) => wait
-                    .still_waiting(&format!("a transaction coordinator is unavailable: {error}"))?,
+                Err(error) => self.prepare_retry(&mut wait, error).await?,
             }
-            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Makes one attempt to list the transactions. The inner error is retriable.
     async fn try_list_transactions(
         &mut self,
         request: &ListTransactionsRequest,
-    ) -> Result<Result<Vec<Transaction>, ErrorCode>> {
+    ) -> Result<Vec<Transaction>> {
+        let unavailable = || "a transaction coordinator is unavailable".to_owned();
         let metadata = self.metadata(Some(&[TRANSACTION_STATE_TOPIC.to_owned()])).await?;
         if metadata.topics.iter().flat_map(|it| &it.partitions).any(|it| it.leader_id < 0) {
-            return Ok(Err(ErrorCode::CoordinatorNotAvailable));
+            check_ready(ErrorCode::CoordinatorNotAvailable.code(), unavailable)?;
         }
         let mut all = BTreeMap::new();
         for broker in metadata.brokers.iter().map(|it| it.node_id) {
             let what = format!("cannot list the transactions of broker {broker}");
             let listed = self.call_broker(broker, request).await?;
-            if coordinator_is_missing(listed.error_code.into()) {
-                return Ok(Err(listed.error_code.into()));
-            }
+            check_ready(listed.error_code, unavailable)?;
             check(&what, listed.error_code, None)?;
             for chunk in listed.transaction_states.chunks(DESCRIBED_MAX) {
                 let transactional_ids =
                     chunk.iter().map(|it| it.transactional_id.clone()).collect();
                 let request = DescribeTransactionsRequest { transactional_ids };
                 for it in self.call_broker(broker, &request).await?.transaction_states {
-                    match ErrorCode::from(it.error_code) {
-                        ErrorCode::TransactionalIdNotFound => continue,
-                        error if coordinator_is_missing(error) => return Ok(Err(error)),
-                        _ => check(&what, it.error_code, None)?,
+                    if it.error_code == ErrorCode::TransactionalIdNotFound.code() {
+                        continue;
                     }
+                    check_ready(it.error_code, unavailable)?;
+                    check(&what, it.error_code, None)?;
                     all.insert(it.transactional_id.to_string(), Transaction::new(broker, &it));
                 }
             }
@@ -133,7 +128,7 @@ impl Client {
         // Filter again: a state may change between ListTransactions and DescribeTransactions.
         let states = &request.state_filters;
         all.retain(|_, it| states.is_empty() || states.iter().any(|state| **state == *it.state));
-        Ok(Ok(all.into_values().collect()))
+        Ok(all.into_values().collect())
     }
 
     pub async fn describe_transaction(&mut self, id: &str) -> Result<Transaction> {
@@ -151,8 +146,8 @@ impl Client {
             bail!(unknown);
         }
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
-        let (coordinator, response) = self
-            .call_transaction_coordinator(id, &request, |it| {
+        let Routed { broker: coordinator, response, .. } = self
+            .route(Destination::TransactionCoordinator(id), &request, |it| {
                 it.transaction_states.first().map_or(0, |it| it.error_code)
             })
             .await?;
@@ -173,43 +168,27 @@ impl Client {
             transaction_timeout_ms: transaction.timeout_ms,
             ..Default::default()
         };
-        let (_, response) =
-            self.call_transaction_coordinator(id, &request, |it| it.error_code).await?;
+        let Routed { response, .. } = self
+            .route(Destination::TransactionCoordinator(id), &request, |it| it.error_code)
+            .await?;
         check(format!("cannot fence '{}'", id.escape_debug()), response.error_code, None)
-    }
-
-    async fn call_transaction_coordinator<R: Request>(
-        &mut self,
-        id: &str,
-        request: &R,
-        code: impl Fn(&R::Response) -> i16,
-    ) -> Result<(i32, R::Response)> {
-        let find = FindCoordinatorRequest {
-            key_type: TRANSACTION_KEY,
-            coordinator_keys: vec![id.into()],
-            ..Default::default()
-        };
-        let (id, mut wait) = (id.escape_debug().to_string(), self.wait_policy.wait());
-        loop {
-            let found = self.call(&find).await?.coordinators.pop();
-            let found = found.context("the response does not include a coordinator")?;
-            let mut error = ErrorCode::from(found.error_code);
-            if !coordinator_is_missing(error) {
-                check(format!("cannot find the coordinator of '{id}'"), found.error_code, None)?;
-                let response = self.call_broker(found.node_id, request).await?;
-                error = code(&response).into();
-                if !coordinator_is_missing(error) && error != ErrorCode::ConcurrentTransactions {
-                    return Ok((found.node_id, response));
-                }
-            }
-            wait.still_waiting(&format!("the coordinator of '{id}' is not ready: {error}"))?;
-            tokio::time::sleep(RETRY_INTERVAL).await;
-            self.metadata(Some(&[])).await?;
-        }
     }
 
     /// The open transactions of one partition, or of all.
     pub async fn open_transactions(
+        &mut self,
+        only: Option<&PartitionName>,
+    ) -> Result<BTreeSet<OpenTransaction>> {
+        let mut wait = self.wait_policy.wait();
+        loop {
+            match self.try_open_transactions(only).await {
+                Ok(open) => return Ok(open),
+                Err(error) => self.prepare_retry(&mut wait, error).await?,
+            }
+        }
+    }
+
+    async fn try_open_transactions(
         &mut self,
         only: Option<&PartitionName>,
     ) -> Result<BTreeSet<OpenTransaction>> {
@@ -223,14 +202,8 @@ impl Client {
                 .iter()
                 .filter(|it| only.is_none_or(|only| only.1 == it.partition_index))
             {
-                if it.leader_id < 0 {
-                    bail!(
-                        "{name}-{} has no leader; run `janus status` for details",
-                        it.partition_index
-                    );
-                }
                 by_leader
-                    .entry(it.leader_id)
+                    .entry(known_leader(name, it.partition_index, it.leader_id)?)
                     .or_default()
                     .entry(name)
                     .or_default()
@@ -250,6 +223,7 @@ impl Client {
                         "cannot describe the producers of {}-{}",
                         topic.name, found.partition_index
                     );
+                    check_ready(found.error_code, || what.clone())?;
                     check(what, found.error_code, found.error_message.as_deref())?;
                     let producers =
                         found.active_producers.iter().filter(|it| it.current_txn_start_offset >= 0);
@@ -314,11 +288,14 @@ impl Client {
             }],
             ..Default::default()
         };
-        let response =
-            self.call_broker(it.leader, &WriteTxnMarkersRequest { markers: vec![marker] }).await?;
-        let result =
-            response.markers.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions).next();
-        let code = result.context("the response does not include the partition")?.error_code;
+        let request = WriteTxnMarkersRequest { markers: vec![marker] };
+        let code = |response: &WriteTxnMarkersResponse| {
+            let topics = response.markers.iter().flat_map(|it| &it.topics);
+            topics.flat_map(|it| &it.partitions).map(|it| it.error_code).next()
+        };
+        let leader = Destination::Leader(&it.topic, it.partition);
+        let routed = self.route(leader, &request, |it| code(it).unwrap_or(0)).await?;
+        let code = code(&routed.response).context("the response does not include the partition")?;
         let message = (code == ErrorCode::UnsupportedVersion.code())
             .then_some("transactions are not enabled; see `janus features`");
         check(

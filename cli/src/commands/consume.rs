@@ -10,7 +10,6 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use futures::{FutureExt, StreamExt};
-use kafka::ErrorCode;
 use kafka::messages::MetadataResponse;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{CommitMode, Consumer, StreamConsumer};
@@ -180,17 +179,14 @@ impl Consume {
                 );
             }
             Some(Position::TimestampMs(time_ms)) => {
-                let found = client.offsets(&metadata, time_ms).await?;
-                let start = |((_, partition), offset): (_, Result<i64, _>)| match offset {
-                    Ok(offset @ 0..) => Ok((partition, Offset::Offset(offset))),
+                let found = client.all_offsets(&metadata, time_ms, Isolation::Uncommitted).await?;
+                let start = |((_, partition), offset)| match offset {
+                    0.. => (partition, Offset::Offset(offset)),
                     // Start at the end of the partition, because no record has the requested
                     // timestamp or a later one.
-                    Ok(_) => Ok((partition, Offset::End)),
-                    Err(error) => {
-                        bail!("cannot find the offsets of partition {partition}: {error}")
-                    }
+                    _ => (partition, Offset::End),
                 };
-                return found.into_iter().map(start).collect();
+                return Ok(found.into_iter().map(start).collect());
             }
             None if self.from_beginning => Offset::Beginning,
             None => Offset::End,
@@ -275,30 +271,13 @@ impl Consume {
         client: &mut Client,
         isolation: Isolation,
     ) -> Result<BTreeMap<i32, RangeInclusive<i64>>> {
-        let mut wait = client.wait_policy.wait();
-        loop {
-            let metadata = self.metadata(client).await?;
-            let first = client.offsets(&metadata, EARLIEST).await?;
-            let mut ends = client.visible_offsets(&metadata, LATEST, isolation).await?;
-            let range = |(place, first): (PartitionName, Result<i64, ErrorCode>)| {
-                let end = ends.remove(&place).unwrap_or(first);
-                first
-                    .and_then(|first| Ok((place.1, first..=end?)))
-                    .map_err(|error| (place.1, error))
-            };
-            match first.into_iter().map(range).collect::<Result<_, _>>() {
-                Ok(ranges) => return Ok(ranges),
-                Err((partition, error)) if error.retriable() => {
-                    wait.still_waiting(&format!(
-                        "offsets of partition {partition} are unavailable: {error}"
-                    ))?;
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-                Err((partition, error)) => {
-                    bail!("cannot find the offsets of partition {partition}: {error}")
-                }
-            }
-        }
+        let metadata = self.metadata(client).await?;
+        let first = client.all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
+        let ends = client.all_offsets(&metadata, LATEST, isolation).await?;
+        let range = |(name, first): (PartitionName, i64)| {
+            (name.1, first..=ends.get(&name).copied().unwrap_or(first))
+        };
+        Ok(first.into_iter().map(range).collect())
     }
 
     fn consumer(&self, bootstrap: &Bootstrap) -> Result<StreamConsumer<Tokens>> {

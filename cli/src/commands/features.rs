@@ -191,7 +191,7 @@ async fn update_through_broker(common: &Common, update: UpdateFeatures) -> Resul
         feature_updates: updates.collect(),
         validate_only: update.validate_only,
     };
-    let response = common.client().await?.call_controller(&request).await?;
+    let response = common.client().await?.administer(&request, |it| it.error_code).await?;
     check("update features", response.error_code, response.error_message.as_deref())?;
     let mut results = response.results.iter();
     results.try_for_each(|it| check("update features", it.error_code, it.error_message.as_deref()))

@@ -91,16 +91,10 @@ impl Groups {
 
 impl List {
     async fn run(self, common: &Common) -> Result<()> {
-        let mut client = common.client().await?;
         let mut groups = BTreeMap::new();
-        let brokers: Vec<i32> = client.brokers().collect();
-        // Query every broker, because each lists only the groups that it coordinates.
-        for broker in brokers {
-            for group in client.list_groups(broker).await? {
-                let (state, kind) = (group.group_state.to_string(), group.group_type.to_string());
-                let protocol = group.protocol_type.to_string();
-                groups.insert(group.group_id.to_string(), (broker, state, kind, protocol));
-            }
+        for (id, (broker, group)) in common.client().await?.list_groups().await? {
+            let (state, kind) = (group.group_state.to_string(), group.group_type.to_string());
+            groups.insert(id, (broker, state, kind, group.protocol_type.to_string()));
         }
         let document: Vec<_> = groups
             .iter()

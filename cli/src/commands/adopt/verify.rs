@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use clap::Args;
 use client::words::plural;
-use client::{Client, EARLIEST, LATEST, Resource, check};
+use client::{Client, Destination, EARLIEST, Isolation, LATEST, PartitionName, Resource, check};
 use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use kafka::messages::{
     DescribeAclsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
-    FetchRequest, MetadataResponse,
+    FetchRequest, FetchResponse, MetadataResponse,
 };
 use security::AclFilter;
 use serde::{Deserialize, Serialize};
@@ -110,13 +110,11 @@ impl Snapshot {
             snapshot
                 .add_configs(client, &format!("broker {broker}"), Resource::broker(broker))
                 .await?;
-            for group in client.list_groups(broker).await? {
-                let group = &group.group_id;
-                for ((topic, index), offset) in client.committed_offsets(group).await? {
-                    snapshot
-                        .offsets
-                        .insert(format!("offset of group {group} in {topic}-{index}"), offset);
-                }
+        }
+        for group in client.list_groups().await?.into_keys() {
+            for ((topic, index), offset) in client.committed_offsets(&group).await? {
+                let key = format!("offset of group {group} in {topic}-{index}");
+                snapshot.offsets.insert(key, offset);
             }
         }
         snapshot.add_access(client).await?;
@@ -129,8 +127,8 @@ impl Snapshot {
         metadata: &MetadataResponse,
         before: Option<&Self>,
     ) -> Result<()> {
-        let starts = client.offsets(metadata, EARLIEST).await?;
-        let ends = client.offsets(metadata, LATEST).await?;
+        let starts = client.all_offsets(metadata, EARLIEST, Isolation::Uncommitted).await?;
+        let ends = client.all_offsets(metadata, LATEST, Isolation::Uncommitted).await?;
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             self.values.insert(format!("ID of topic {name}"), topic.topic_id.to_string());
@@ -138,11 +136,9 @@ impl Snapshot {
                 self.add_configs(client, &format!("topic {name}"), Resource::topic(name)).await?;
             for partition in &topic.partitions {
                 let index = partition.partition_index;
-                let offset = |offsets: &client::Offsets| {
+                let offset = |offsets: &BTreeMap<PartitionName, i64>| {
                     let found = offsets.get(&(name.to_owned(), index)).copied();
-                    found.unwrap_or(Err(ErrorCode::LeaderNotAvailable)).map_err(|code| {
-                        anyhow!("cannot read the offsets of {name}-{index}: {code}; wait for a healthy cluster")
-                    })
+                    found.with_context(|| format!("the response does not include {name}-{index}"))
                 };
                 let (start, end) = (offset(&starts)?, offset(&ends)?);
                 self.values.insert(
@@ -167,7 +163,7 @@ impl Snapshot {
                     topic_id: topic.topic_id,
                     partitions: vec![wanted],
                 };
-                let crc = fetch_crc(client, partition.leader_id, topic).await;
+                let crc = fetch_crc(client, Destination::Leader(name, index), topic).await;
                 self.batches.insert(
                     key,
                     (last, crc.with_context(|| format!("cannot read {name}-{index}"))?),
@@ -269,10 +265,14 @@ impl Snapshot {
     }
 }
 
-async fn fetch_crc(client: &mut Client, leader: i32, topic: FetchTopic) -> Result<u32> {
+async fn fetch_crc(client: &mut Client, leader: Destination<'_>, topic: FetchTopic) -> Result<u32> {
     const CRC: std::ops::Range<usize> = 17..21;
     let request = FetchRequest { topics: vec![topic], ..Default::default() };
-    let response = client.call_broker(leader, &request).await?;
+    let code = |response: &FetchResponse| {
+        let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        partitions.next().map_or(0, |it| it.error_code)
+    };
+    let response = client.route(leader, &request, code).await?.response;
     check("the fetch failed", response.error_code, None)?;
     let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
     let partition = partitions.next().context("the response is empty")?;
