@@ -225,6 +225,11 @@ impl Gaps {
         oldest_us.map_or(0, |oldest_us| now_us.saturating_sub(oldest_us).div_ceil(1000))
     }
 
+    /// The number of a partition's records that are neither acknowledged nor given up.
+    pub fn in_flight(&self, partition: usize) -> usize {
+        self.partitions[partition].outstanding.values().sum::<u32>() as usize
+    }
+
     /// Whether every partition has acknowledged a record since the last [`Self::mark`].
     pub fn all_answered(&self) -> bool {
         self.partitions.iter().all(|state| state.answered_phases == self.phases.len())

@@ -204,6 +204,14 @@ pub(crate) struct Timing {
     pub heartbeat: Duration,
 }
 
+impl Timing {
+    /// A commit that is not known to be durable after this time fails with an unknown outcome. It
+    /// grows with the election timeout, which is how a quorum is configured for slow machines.
+    pub(crate) fn commit_timeout(&self) -> Duration {
+        (self.election_timeout * 5).max(Duration::from_secs(5))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -226,6 +234,14 @@ mod tests {
             tls: None,
             fast_failover: true,
         }
+    }
+
+    #[test]
+    fn a_commit_outlasts_any_election_timeout() {
+        let seconds = [300, 1000, 10_000].map(|election_timeout_ms| {
+            RaftConfig { election_timeout_ms, ..config() }.timing().commit_timeout().as_secs()
+        });
+        assert_eq!(seconds, [5, 5, 50]);
     }
 
     #[test]

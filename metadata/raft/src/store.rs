@@ -43,9 +43,6 @@ use crate::thread::RaftThread;
 use crate::types::{Applied, Batch, Raft};
 use crate::wire::Identity;
 
-/// A commit that is not known to be durable after this time fails with an unknown outcome.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Limits how long an unresponsive disk can delay the controller's shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -337,12 +334,13 @@ impl MetadataStore for RaftStore {
     /// this leader. An earlier commit whose outcome was unknown is then either in the returned
     /// image or lost for good.
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
-        match tokio::time::timeout(COMMIT_TIMEOUT, self.raft.write_blank()).await {
+        let timeout = self.links.timing.commit_timeout();
+        match tokio::time::timeout(timeout, self.raft.write_blank()).await {
             Ok(Ok(_)) => Ok(self.image()),
             Ok(Err(error)) => Err(CommitError::Unavailable(error.to_string())),
-            Err(_) => Err(CommitError::Unavailable(format!(
-                "no majority responded within {COMMIT_TIMEOUT:?}"
-            ))),
+            Err(_) => {
+                Err(CommitError::Unavailable(format!("no majority responded within {timeout:?}")))
+            }
         }
     }
 
@@ -373,11 +371,12 @@ impl MetadataStore for RaftStore {
         let term = LeaderId::<u64, _>::new(epoch.term, self.config.key()).to_committed();
         let write = self.raft.write(batch).with_leader(term).responder(responder);
         write.await.map_err(|error| unknown(&error))?;
+        let timeout = self.links.timing.commit_timeout();
         let outcome = tokio::select! {
             outcome = outcome => outcome.map_err(|_| unknown(&"raft stopped"))?,
             () = self.deposed(epoch) => return Err(unknown(&"leadership was lost")),
-            () = tokio::time::sleep(COMMIT_TIMEOUT) => {
-                return Err(unknown(&format!("no majority responded within {COMMIT_TIMEOUT:?}")));
+            () = tokio::time::sleep(timeout) => {
+                return Err(unknown(&format!("no majority responded within {timeout:?}")));
             }
         };
         match outcome {

@@ -15,6 +15,8 @@ use crate::load::{assert_nothing_broken, wait_until_it_flows};
 
 /// The default number of faults of each kind.
 const FAULTS: usize = 2;
+/// The maximum age of a pending record in a steady load.
+const BACKLOG_MAX_MS: u64 = 100;
 
 /// The labels of the faults whose write outages are measured.
 const BROKER_KILLED: &str = "broker killed";
@@ -52,9 +54,15 @@ impl Loads {
     }
 
     fn wait_until_they_flow(&self) {
-        wait_until_it_flows(&self.prompt);
-        wait_until_it_flows(&self.stock);
+        wait_until_steady(&self.prompt);
+        wait_until_steady(&self.stock);
     }
+}
+
+/// Waits until the load has no backlog, whose delay would be measured as part of the next fault.
+fn wait_until_steady(load: &Load) {
+    wait_until_it_flows(load);
+    eventually("no backlog is left", || (load.backlog_ms() < BACKLOG_MAX_MS).then_some(()));
 }
 
 fn faults() -> usize {
@@ -82,7 +90,7 @@ fn pause_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
     });
     // Wait only for the load with short timeouts: default clients would block on the paused broker
     // for a minute.
-    wait_until_it_flows(&loads.prompt);
+    wait_until_steady(&loads.prompt);
     loads.mark(BROKER_RESUMED);
     cluster.json(&format!("resume broker {leader}"));
     cluster.wait_until_in_sync();

@@ -1,6 +1,7 @@
 //! Produces and consumes during a test, and verifies the recorded operations afterwards.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::Instant;
 
 use client::Bootstrap;
 use history::Judgement;
@@ -8,10 +9,10 @@ use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, eventually, report};
 use tokio::runtime::Runtime;
 
-/// The number of records that the load produces in half a second.
+/// The number of acknowledgements which show that the load flows.
 const FLOW_RECORDS: u64 = 500;
-/// The maximum age of a pending record in a healthy load, even on a slow machine.
-const BACKLOG_MAX_MS: u64 = 100;
+/// The unacknowledged records per partition. It lets a load adapt to the machine's speed.
+const WINDOW: usize = 500;
 
 /// Runs a load on the topic `orders` during `test`, and verifies its writes and reads.
 pub(crate) fn under_load(cluster: &Cluster, test: impl FnOnce(&Load)) -> LoadReport {
@@ -30,7 +31,8 @@ pub(crate) fn under(
 /// Runs a load during `test`, and verifies its writes and reads.
 pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport {
     let runtime = Runtime::new().unwrap();
-    let load = runtime.block_on(Load::start(options)).unwrap();
+    let load =
+        runtime.block_on(Load::start(LoadOptions { window: Some(WINDOW), ..options })).unwrap();
     // Wait for the first writes, so that connection setup is not measured as an outage.
     wait_until_it_flows(&load);
     if let Err(failure) = catch_unwind(AssertUnwindSafe(|| test(&load))) {
@@ -46,12 +48,14 @@ pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport 
 
 /// Waits until records are acknowledged again, so that the next fault hits a steady load.
 pub(crate) fn wait_until_it_flows(load: &Load) {
+    let start = Instant::now();
     eventually("all partitions acknowledge", || load.all_answered().then_some(()));
     let before = load.acknowledged();
     eventually("the load flows", || (load.acknowledged() > before + FLOW_RECORDS).then_some(()));
-    // Wait until the producer's backlog has drained. Otherwise its delay would be attributed to the
-    // next fault.
-    eventually("no backlog is left", || (load.backlog_ms() < BACKLOG_MAX_MS).then_some(()));
+    // The delay of an earlier record would be attributed to the next fault.
+    eventually("no earlier record is pending", || {
+        (u128::from(load.backlog_ms()) <= start.elapsed().as_millis()).then_some(())
+    });
 }
 
 fn print_gaps(gaps: &LoadReport) {

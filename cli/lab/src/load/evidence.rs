@@ -15,6 +15,8 @@ use super::retention::Retention;
 pub(super) struct SendLog {
     pub outcomes: Vec<SendOutcome>,
     pub acknowledged: u64,
+    /// The records that were never passed to the producer, because their window was full.
+    pub skipped: u64,
     /// The error of the first failed delivery.
     pub first_error: Option<String>,
     pub connection_errors: Vec<(u64, String)>,
@@ -129,7 +131,7 @@ pub(super) struct Evidence<'a> {
 impl Evidence<'_> {
     /// The number of records passed to the producers.
     pub(super) fn sent(&self) -> u64 {
-        self.run.sends.iter().map(|log| lock(log).outcomes.len() as u64).sum()
+        self.run.sends.iter().map(lock).map(|log| log.outcomes.len() as u64 - log.skipped).sum()
     }
 
     /// Builds the checker's input: all client operations, with one process ID per client and

@@ -74,6 +74,10 @@ pub struct LoadOptions {
     pub topic_config: Settings,
     /// Records per second, across all producers.
     pub rate: u32,
+    /// The most unacknowledged records of a partition. A non-transactional producer skips the
+    /// records that are due while the window is full, so a slow cluster lowers the rate instead of
+    /// building a backlog. Measurements of outages need `None`.
+    pub window: Option<usize>,
     /// Bytes of a record's value, at least [`HEADER_BYTES`].
     pub value_bytes: usize,
     /// The number of producers.
@@ -109,6 +113,7 @@ impl LoadOptions {
             replication_factor: None,
             topic_config: Settings::new(),
             rate: 1000,
+            window: None,
             value_bytes: 100,
             producers: 2,
             transaction_interval: None,

@@ -25,6 +25,7 @@ pub(super) struct ProducerTask {
     /// This producer's start delay as a fraction of the send interval. It staggers the producers,
     /// so that they do not all send at once.
     phase: f64,
+    window: Option<usize>,
     records_max: u64,
     delivery_timeout: Duration,
 }
@@ -68,6 +69,7 @@ impl ProducerTask {
             value_bytes: options.value_bytes,
             interval_us: 1e6 * options.producers as f64 / f64::from(options.rate),
             phase: index as f64 / options.producers as f64,
+            window: options.window,
             records_max: options.records_max / options.producers as u64,
             delivery_timeout: Duration::from_millis(u64::from(options.delivery_timeout_ms)),
             run,
@@ -105,6 +107,13 @@ impl ProducerTask {
         bytes: &mut Vec<u8>,
     ) -> anyhow::Result<()> {
         let partition = partition_of(self.index, sequence, self.run.partitions);
+        let in_flight = || lock(&self.run.write_gaps).in_flight(partition as usize);
+        if self.window.is_some_and(|window| in_flight() >= window) {
+            let mut log = lock(&self.run.sends[self.index]);
+            log.outcomes.push(SendOutcome::NOT_SENT);
+            log.skipped += 1;
+            return Ok(());
+        }
         let value = value_of(self.index, sequence);
         encode(bytes, self.run.id, value, intended_us, self.value_bytes);
         lock(&self.run.sends[self.index]).outcomes.push(SendOutcome::UNKNOWN);
