@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// How many of the last lines of each server's log a failed test prints.
-const TAIL_LINES: usize = 25;
+const TAIL_LINES: usize = 10;
 
 /// A server that logs the same message more often than this is assumed to be stuck in a loop.
 const SAME_WORDS_MAX: usize = 1000;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use coordinator_state::Replayed;
 use mutants::Mutant;
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 use crate::consumer::{self, Change, ConsumerGroup, Origin};
 use crate::coordinator::Coordinator;
@@ -79,7 +79,7 @@ impl Coordinator {
             self.ensure_group(&group_id, None);
         }
         let Self { groups, consumer_groups, offsets, context, .. } = self;
-        info!(
+        debug!(
             groups = groups.len() + consumer_groups.len(),
             offsets = offsets.count(),
             "loaded a shard of the coordinator"

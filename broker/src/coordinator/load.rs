@@ -75,7 +75,14 @@ impl<S: Shard> Loader<S> {
             match self.replay(partition, leader_epoch, skip_corrupt).await {
                 Ok((shard, end_offset)) => {
                     let took_ms = monotonic_ms() - started_ms;
-                    tracing::debug!("{}: replayed to {end_offset} in {took_ms} ms", partition.id);
+                    // Most partitions of a new cluster are empty, and would flood the log.
+                    if end_offset > 0 {
+                        tracing::info!(
+                            "{}: loaded the coordinator state up to offset {end_offset} in \
+                             {took_ms} ms",
+                            partition.id
+                        );
+                    }
                     Self::wait_for_replication(partition, leader_epoch, end_offset).await;
                     self.wait_for_image(partition, leader_epoch).await;
                     return shard;
