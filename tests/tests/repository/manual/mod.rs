@@ -6,3 +6,4 @@ mod deployment;
 mod examples;
 mod guarantees;
 mod links;
+mod releases;

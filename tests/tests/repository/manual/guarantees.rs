@@ -5,7 +5,7 @@ use std::fs::read_to_string;
 
 use tests::manual::root;
 
-use crate::links::files;
+use super::links::files;
 
 /// The last cell of each row of the table whose last column has this heading.
 fn last_column(page: &str, heading: &str) -> Vec<String> {

@@ -347,7 +347,7 @@ fn nothing_is_left_for_later() {
     let later = ["todo!", "unimplemented!", "dbg!"];
     let left = lines("").filter(|(place, line)| {
         // Skip this file, which lists the forbidden macros.
-        !place.starts_with("tests/tests/tidy.rs")
+        !place.starts_with("tests/tests/repository/tidy.rs")
             && later.iter().any(|word| names(line, &word[..word.len() - 1]) && line.contains(word))
     });
     nothing("finish it, or leave it out", left);

@@ -1,0 +1,4 @@
+//! The test program of the configuration crate.
+
+mod mistakes;
+mod settings;

@@ -1,0 +1,5 @@
+//! Checks of the repository itself: its structure, its manual and its build.
+
+mod clones;
+mod manual;
+mod tidy;
