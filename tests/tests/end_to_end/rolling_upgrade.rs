@@ -25,7 +25,7 @@ const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 
 const NEW: i32 = 101;
 const OLD: i32 = 102;
 /// The highest `janus.version` of the previous release.
-const RELEASED_LEVEL: i16 = 3;
+const RELEASED_LEVEL: i16 = 4;
 
 /// A setting for frequent metadata snapshots, so that each release reads those of the other.
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=2048";
@@ -63,7 +63,9 @@ fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
             operator.upgrade_brokers_first();
             operator.roll_back();
             operator.upgrade_controllers_first();
-            operator.finalize();
+            if RELEASED_LEVEL < LATEST {
+                operator.finalize();
+            }
             operator.administer(&new);
         });
         assert_nothing_broken(&report);
@@ -118,12 +120,14 @@ impl Operator<'_> {
     }
 
     /// Finalizes the previous release's feature level. `janus features finalize` would ask for the
-    /// latest, which the old servers do not support.
+    /// latest, which the old servers may not support.
     fn raise_to_released_level(&self) {
         self.cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        let error = self.cluster.janus("features finalize").run().failure(1);
-        assert!(error.contains("broker 3") && error.contains("controller 102"), "{error}");
+        if RELEASED_LEVEL < LATEST {
+            let error = self.cluster.janus("features finalize").run().failure(1);
+            assert!(error.contains("broker 3") && error.contains("controller 102"), "{error}");
+        }
         self.load.mark_fault("raise the level");
         let upgrade = format!(
             "upgrade --feature janus.version={RELEASED_LEVEL} --feature transaction.version=2 \

@@ -57,7 +57,7 @@ fn assert_security_and_transactions(cluster: &Cluster) {
 
 #[test]
 fn a_switched_cluster_of_release_0_2_0_starts_whole_and_is_finalized() {
-    with_old_cluster("0.2.0", |cluster| {
+    with_old_cluster("777b8f5", |cluster| {
         assert_whole(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 3);
         assert_security_and_transactions(cluster);
@@ -108,6 +108,19 @@ fn compacted_logs_with_gaps_between_segments_start_whole() {
         cluster.json("start all");
         cluster.wait_until_in_sync();
         assert_compacted_topics(cluster);
+    });
+}
+
+#[test]
+fn a_switched_cluster_at_level_4_starts_whole() {
+    with_old_cluster("ff4e6b7d", |cluster| {
+        assert_whole(cluster);
+        assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 4);
+        assert_security_and_transactions(cluster);
+        assert_compacted_topics(cluster);
+        // Diff the old release's metadata export with itself, because reading it verifies its hash.
+        let export = cluster.data().join("export.json");
+        cluster.janus("metadata diff").argument(&export).argument(&export).success();
     });
 }
 
