@@ -181,6 +181,8 @@ class Cluster:
             self.zookeeper = subprocess.Popen(command.split(), stdout=log, stderr=log)
 
         def accepts() -> bool:
+            output = Path("zookeeper.out").read_text()
+            assert self.zookeeper.poll() is None, f"{output}\nZooKeeper, from {ZOOKEEPER_JARS}, has exited"
             with socket.create_connection(("127.0.0.1", self.zookeeper_tls_port)):
                 return True
 

@@ -50,7 +50,10 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
     let libs = kafka_libs();
     let names: Vec<_> = files.iter().map(|path| path.to_string_lossy()).collect();
     let output = Command::new("java")
-        .args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-cp"])
+        .args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable"])
+        .args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"])
+        .arg(format!("-XX:SharedArchiveFile={}", libs.with_file_name("classes.jsa").display()))
+        .arg("-cp")
         .arg(libs.join("*"))
         .arg("org.apache.kafka.tools.DumpLogSegments")
         .args(arguments)

@@ -301,13 +301,12 @@ const FAULTS: [(&str, Plant, Found); 13] = [
 
 #[test]
 fn every_planted_fault_is_found_and_clean_histories_pass() {
-    for (name, plant, found) in FAULTS {
-        for seed in 0..ROUNDS {
+    for seed in 0..ROUNDS {
+        let verdict = check(&clean(&mut StdRng::seed_from_u64(seed)), FinalRead::Complete);
+        assert_eq!(verdict.verdict, Judgement::Pass, "false alarm, seed {seed}: {verdict}");
+        for (name, plant, found) in FAULTS {
             let mut random = StdRng::seed_from_u64(seed);
             let mut history = clean(&mut random);
-            let verdict = check(&history, FinalRead::Complete);
-            assert_eq!(verdict.verdict, Judgement::Pass, "false alarm, seed {seed}: {verdict}");
-
             plant(&mut history, &mut random);
             let verdict = check(&history, FinalRead::Complete);
             assert_eq!(verdict.verdict, Judgement::Fail, "{name}, seed {seed}: {verdict}");

@@ -74,15 +74,18 @@ impl Server {
     pub(crate) fn restart(&mut self) {
         self.kill();
         let log = std::fs::File::create(self.directory.path().join("log")).unwrap();
-        // The shell's stdin closes when this process exits for any reason. The shell then kills the
+        // The subshell's input closes when this process exits for any reason. It then kills the
         // server, after checking that the pid has not been reused.
         let directory = self.directory.path().display();
         let options = self.java_options;
         let script = format!(
-            "java -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
+            "exec 3<&0; \
+             (read -r never <&3; grep -q {directory}/zoo.cfg /proc/$$/cmdline && kill -9 $$) & \
+             exec java -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData \
+             -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote \
+             -Dzookeeper.jmx.log4j.disable=true \
              -Dzookeeper.forceSync=no -cp /etc/zookeeper/conf:{JAR} \
-             {options} org.apache.zookeeper.server.quorum.QuorumPeerMain {directory}/zoo.cfg & \
-             read -r never; grep -q {directory}/zoo.cfg /proc/$!/cmdline && kill -9 $!"
+             {options} org.apache.zookeeper.server.quorum.QuorumPeerMain {directory}/zoo.cfg"
         );
         let mut process = Command::new("sh")
             .args(["-c", &script])
@@ -92,10 +95,11 @@ impl Server {
             .spawn()
             .expect("run sh and java");
         let stdin = process.stdin.take().unwrap();
-        self.process = Some((process, stdin));
+        let (process, _) = self.process.insert((process, stdin));
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while StdStream::connect(("127.0.0.1", self.port)).is_err() {
             let log = || std::fs::read_to_string(self.directory.path().join("log"));
+            assert!(process.try_wait().unwrap().is_none(), "ZooKeeper has exited: {:?}", log());
             assert!(Instant::now() < deadline, "ZooKeeper does not start: {:?}", log());
             std::thread::sleep(Duration::from_millis(20));
         }

@@ -32,7 +32,7 @@ fn ask(questions: &[String]) -> Vec<String> {
         jar.display()
     );
     let mut java = Command::new("java")
-        .args(["-XX:TieredStopAtLevel=1", "-cp"])
+        .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"])
         .arg(libs.join("*"))
         .arg("tests/oracle/Oracle.java")
         .stdin(Stdio::piped())
