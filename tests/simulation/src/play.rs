@@ -192,6 +192,7 @@ impl Play {
         // When the last fault ended, and when the cluster then became healthy.
         let mut recovery = (None, None);
         let mut copies = judge::ThrottledCopies::default();
+        let mut purges = judge::Purges::default();
         let began = now();
         let is_throttled = self.cluster.layout.servers > 0 && has_slow_ensemble(self.history.seed);
         let recovery_max = RECOVERY_MAX + if is_throttled { SLOW_ENSEMBLE_LOAD } else { 0 };
@@ -235,6 +236,8 @@ impl Play {
                 last_fault,
                 &mut self.evidence.borrow_mut(),
             );
+            let corrupt = Vec::from_iter(self.faults.corrupt_brokers());
+            purges.check(&self.history, &self.cluster, &corrupt, &mut self.evidence.borrow_mut());
             if is_over {
                 break;
             }

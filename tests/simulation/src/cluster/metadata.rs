@@ -2,8 +2,8 @@
 //!
 //! Each store that a controller opens is wrapped, so that its loads and commits are visible here
 //! immediately. The checkers and the failure model read this instead of querying the cluster. Every
-//! commit is checked: a leader epoch has only one leader, and `succession` verifies that the store
-//! was allowed to accept it.
+//! commit is checked: a leader epoch has only one leader, `succession` verifies that the store was
+//! allowed to accept it, and `copies` that a mode switch waits for its target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,6 +20,7 @@ use metadata::{
 use tokio::sync::watch;
 use tonic::service::Routes;
 
+use super::copies::Copies;
 use super::healing::HealingCheck;
 use super::levels::Levels;
 use super::succession::{Commit, StoreName, Succession};
@@ -32,6 +33,7 @@ pub struct Metadata(Arc<Mutex<Known>>);
 #[derive(Default)]
 struct Known {
     succession: Succession,
+    copies: Copies,
     /// The metadata image of the active metadata store.
     image: ClusterImage,
     /// The leader for each topic id, partition and leader epoch.
@@ -50,6 +52,8 @@ struct Known {
     alone_since: BTreeMap<(Uuid, i32), Time>,
     /// The leader of each partition, and the time of its election.
     leading: BTreeMap<(Uuid, i32), (Option<BrokerId>, Time)>,
+    /// The replicas of each partition, and the time of their assignment.
+    assigned: BTreeMap<(Uuid, i32), (Vec<BrokerId>, Time)>,
     /// How many topics of each name were deleted.
     deletions: BTreeMap<Arc<str>, u32>,
     /// The time of the last mode switch.
@@ -139,6 +143,11 @@ impl Metadata {
     /// The leader of a partition, and the time of its election.
     pub fn leading(&self, topic: Uuid, partition: i32) -> Option<(Option<BrokerId>, Time)> {
         self.lock().leading.get(&(topic, partition)).copied()
+    }
+
+    /// When the list of a partition's replicas last changed.
+    pub fn reassigned_at(&self, topic: Uuid, partition: i32) -> Time {
+        self.lock().assigned.get(&(topic, partition)).map_or(0, |(_, since)| *since)
     }
 
     /// How many topics of each name were deleted.
@@ -309,6 +318,10 @@ impl Known {
         if leading.0 != partition.leader {
             *leading = (partition.leader, now());
         }
+        let assigned = self.assigned.entry(key).or_default();
+        if assigned.0 != *partition.replicas {
+            *assigned = (partition.replicas.to_vec(), now());
+        }
         match partition.isr.len() < 2 && partition.replicas.len() > 1 {
             true => drop(self.alone_since.entry(key).or_insert_with(now)),
             false => drop(self.alone_since.remove(&key)),
@@ -404,6 +417,14 @@ impl WatchedStore {
     fn view(&self) -> MutexGuard<'_, (Offset, ClusterImage)> {
         locks::strict::lock(&self.view)
     }
+
+    /// Checks a commit before it is sent, because it may take effect without a response.
+    fn check_switch(&self, epoch: ControllerEpoch, records: &[Record]) {
+        let (mut known, view) = (self.known.lock(), self.view());
+        let position = Position { epoch, offset: view.0 };
+        let judged = known.copies.check(self.name, position, &view.1, records);
+        judged.unwrap_or_else(|what| known.object(what));
+    }
 }
 
 #[async_trait]
@@ -430,6 +451,7 @@ impl MetadataStore for WatchedStore {
                 "the metadata was committed up to {committed}; a new controller has it up to {offset}"
             ));
         }
+        known.copies.loaded(self.name, &image);
         let judged = known.succession.loaded(self.name, offset, &image);
         judged.unwrap_or_else(|what| known.object(what));
         if !known.succession.is_tampered() {
@@ -443,8 +465,10 @@ impl MetadataStore for WatchedStore {
         epoch: ControllerEpoch,
         records: &[Record],
     ) -> Result<Offset, CommitError> {
+        self.check_switch(epoch, records);
         let offset = self.store.commit(epoch, records).await?;
         let mut known = self.known.lock();
+        known.copies.committed(self.name, records);
         if known.newest_epoch.replace((self.name, epoch)) != Some((self.name, epoch)) {
             known.elected_at = now();
         }

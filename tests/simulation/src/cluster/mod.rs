@@ -5,6 +5,7 @@
 //! the operator node.
 
 mod controller;
+mod copies;
 mod disks;
 mod healing;
 mod levels;

@@ -95,7 +95,7 @@ pub(super) fn add_replica_views(history: &History, cluster: &Cluster, evidence: 
 }
 
 pub(super) struct StoredLog {
-    offsets: Range<i64>,
+    pub offsets: Range<i64>,
     pub records: Vec<(BatchHeader, Record)>,
 }
 
