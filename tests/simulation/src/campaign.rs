@@ -1,5 +1,4 @@
-//! Runs many simulation scenarios (called histories) in parallel, from seeds or files, optionally
-//! with a mutant (a deliberate bug) enabled.
+//! Runs many simulation scenarios (called histories) in parallel.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -8,18 +7,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use mutants::Mutant;
 
 use crate::cluster::Mode;
-use crate::coverage::{self, Coverage};
+use crate::coverage::Coverage;
 use crate::history::{self, Family, History, generate};
 use crate::phases;
 use crate::supervisor::{self, Limits};
 use crate::worker::{Job, Worker};
 
-/// The metadata stores that exist in production, which excludes the simulation's in-memory store.
-const REAL_MODES: [Mode; 2] = [Mode::Raft, Mode::Zookeeper];
-const NO_PANIC: &str = "nothing panics while it holds the lock";
+pub const NO_PANIC: &str = "nothing panics while it holds the lock";
 
 #[derive(clap::Args)]
 pub struct Campaign {
@@ -41,7 +37,7 @@ pub struct Campaign {
     budget: u64,
     /// Stop after this many seeds have failed.
     #[arg(long, global = true, value_name = "COUNT", default_value_t = 20)]
-    max_failures: usize,
+    pub max_failures: usize,
     #[command(flatten)]
     pub limits: Limits,
     #[arg(skip = Instant::now())]
@@ -82,11 +78,16 @@ impl RunResult {
         self.text.lines().find_map(|line| Some(line.split_once(": FAILED ")?.1))
     }
 
-    fn kind(&self) -> &str {
+    /// Whether a check failed. A crash or an exceeded resource limit does not count.
+    pub fn is_violation(&self) -> bool {
+        !self.passed && !supervisor::STOP_KINDS.contains(&self.kind())
+    }
+
+    pub fn kind(&self) -> &str {
         self.failure().and_then(|it| it.split(':').next()).unwrap_or("crash")
     }
 
-    fn headline(&self) -> String {
+    pub fn headline(&self) -> String {
         let failure = self.text.lines().find(|line| line.contains(": FAILED "));
         failure.or(self.text.lines().next()).unwrap_or_default().to_owned()
     }
@@ -114,7 +115,7 @@ impl Campaign {
         self.started.elapsed() >= Duration::from_secs(self.budget)
     }
 
-    fn skips(&self, seed: u64) -> bool {
+    pub fn skips(&self, seed: u64) -> bool {
         let history = || generate(seed, self.family).to_string();
         self.matching.as_ref().is_some_and(|text| !history().contains(text))
     }
@@ -125,12 +126,10 @@ impl Campaign {
         name: &str,
         history: &History,
     ) -> Result<RunResult, String> {
-        let (passed, text) = worker.run(&self.job(name.into(), history))?;
+        let (name, history) = (name.into(), history.to_string());
+        let (passed, text) =
+            worker.run(&Job { name, history, mode: self.mode, mutant: None, plant: None })?;
         Ok(RunResult { passed, text })
-    }
-
-    fn job(&self, name: String, history: &History) -> Job {
-        Job { name, history: history.to_string(), mode: self.mode, mutant: None, plant: None }
     }
 
     /// Tests the analysis that splits a failover into phases: injects a delay into one phase at a
@@ -174,7 +173,7 @@ impl Campaign {
         Ok(played)
     }
 
-    fn reproduction(&self, command: &str) -> String {
+    pub fn reproduction(&self, command: &str) -> String {
         format!("  reproduce: simulation {command} --mode {}\n", self.mode_name())
     }
 
@@ -184,7 +183,7 @@ impl Campaign {
 
     /// Calls `work` for each number, with one worker per job, until it returns false or an error.
     /// Returns false if the time budget ended first.
-    fn each(
+    pub fn each(
         &self,
         numbers: Range<u64>,
         work: impl Fn(&mut Worker, u64) -> Result<bool, String> + Sync,
@@ -217,39 +216,6 @@ impl Campaign {
             println!("STOPPED after {} s; see --budget", self.budget);
         }
         Ok(is_in_time)
-    }
-
-    /// Runs saved scenarios, and returns whether all had the expected result. A scenario with a
-    /// `fails until` line is expected to fail, and any other to pass.
-    pub fn play(&self, files: &[PathBuf]) -> Result<bool, String> {
-        let failures = AtomicU64::new(0);
-        let is_in_time = self.each(0..files.len() as u64, |worker, index| {
-            let file = &files[index as usize];
-            let history = read_history(file)?;
-            let name = file.file_stem().unwrap_or_default().to_string_lossy();
-            let played = self.run(worker, &name, &history)?;
-            // A scenario marked `fails until` is expected to fail, but a crash or an exceeded
-            // resource limit does not count as that expected failure.
-            let is_stopped = !played.passed && supervisor::STOP_KINDS.contains(&played.kind());
-            let fails_until = history.fails_until.filter(|_| !is_stopped);
-            let RunResult { passed, mut text } = played;
-            let is_expected = passed == fails_until.is_none();
-            if is_expected && files.len() > 1 {
-                text = if passed { coverage::without_reached(&text) } else { String::new() };
-            }
-            text += &match (&fails_until, passed) {
-                (None, true) => String::new(),
-                (None, false) => self.reproduction(&format!("play {}", file.display())),
-                (Some(reason), false) => format!("{name}: is known to fail until {reason}\n"),
-                (Some(reason), true) => {
-                    format!("{name}: FAILED obsolete: remove its line \"fails until {reason}\"\n")
-                }
-            };
-            print!("{text}");
-            failures.fetch_add(u64::from(!is_expected), Relaxed);
-            Ok(true)
-        })?;
-        Ok(is_in_time && failures.into_inner() == 0)
     }
 
     /// Runs the scenarios generated from a range of seeds, and saves those that fail. Returns
@@ -305,70 +271,6 @@ impl Campaign {
         }
         let is_covered = coverage.into_inner().expect(NO_PANIC).report(options.require_coverage);
         Ok(is_in_time && failed.is_empty() && is_covered)
-    }
-
-    /// For each mutant (a deliberate bug), runs seeds until one fails, alternating between raft and
-    /// ZooKeeper mode. Returns whether all mutants were detected.
-    pub fn mutants(&self, only: Option<&str>, within: u64) -> Result<bool, String> {
-        if let Some(only) = only.filter(|only| mutants::ALL.iter().all(|it| it.1 != *only)) {
-            let names: Vec<&str> = mutants::ALL.iter().map(|it| it.1).collect();
-            return Err(format!("unknown mutant {only}; use one of {}", names.join(", ")));
-        }
-        let mut all_found = true;
-        let wanted = |(mutant, name, _): &&(Mutant, &str, &str)| match (only, self.family) {
-            (Some(only), _) => only == *name,
-            (None, Some(family)) => family.mutants().contains(mutant),
-            (None, None) => !mutants::FOUND_WITH_ZOOKEEPER.contains(mutant),
-        };
-        for (mutant, name, what) in mutants::ALL.iter().filter(wanted) {
-            let family = self.family.or(Family::that_finds(*mutant));
-            let source = family.map(|it| format!(" of family {it}")).unwrap_or_default();
-            match self.find(name, family, within)? {
-                Some((seed, first)) => {
-                    println!("{seed:>5} seeds{source}: {name}: {what}\n             {first}")
-                }
-                None if self.is_over_budget() => return Ok(false),
-                None => {
-                    all_found = false;
-                    println!("NOT DETECTED by {within} seeds{source}: {name}: {what}");
-                }
-            }
-        }
-        Ok(all_found)
-    }
-
-    /// Returns the first seed that fails because of a mutant (a deliberate bug), and its failure.
-    fn find(
-        &self,
-        mutant: &str,
-        family: Option<Family>,
-        within: u64,
-    ) -> Result<Option<(u64, String)>, String> {
-        let (found, unrelated) = (Mutex::new(Vec::new()), AtomicU64::new(0));
-        self.each(1..within.saturating_add(1), |worker, seed| {
-            if self.skips(seed) {
-                return Ok(true);
-            }
-            let job = Job {
-                mode: REAL_MODES[seed as usize % REAL_MODES.len()],
-                mutant: Some(mutant.into()),
-                ..self.job(format!("seed {seed}"), &generate(seed, family))
-            };
-            let (passed, text) = worker.run(&job)?;
-            if passed {
-                return Ok(true);
-            }
-            // Rerun the seed without the mutant (the deliberate bug). If it fails again, the
-            // failure has another cause and does not count as a detection.
-            if !worker.run(&Job { mutant: Some(String::new()), ..job })?.0 {
-                let count = unrelated.fetch_add(1, Relaxed) as usize + 1;
-                let error = format!("{count} seeds fail without a mutant; run `simulation seeds`");
-                return if count < self.max_failures { Ok(true) } else { Err(error) };
-            }
-            locks::strict::lock(&found).push((seed, RunResult { passed, text }.headline()));
-            Ok(false)
-        })?;
-        Ok(found.into_inner().expect(NO_PANIC).into_iter().min())
     }
 }
 

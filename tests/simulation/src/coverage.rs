@@ -57,6 +57,15 @@ pub fn without_reached(output: &str) -> String {
     output.split_inclusive('\n').filter(|line| !line.starts_with(LINE)).collect()
 }
 
+fn reached(output: &str) -> impl Iterator<Item = &str> {
+    output.lines().find_map(|line| line.strip_prefix(LINE)).unwrap_or_default().split_whitespace()
+}
+
+/// Whether a run's output lists one of the family's events.
+pub fn reaches(output: &str, family: Family) -> bool {
+    reached(output).any(|name| family.events().contains(&name))
+}
+
 /// The number of runs that covered each fault family, fault or recovery path.
 #[derive(Default)]
 pub struct Coverage(BTreeMap<String, u64>);
@@ -64,11 +73,8 @@ pub struct Coverage(BTreeMap<String, u64>);
 impl Coverage {
     /// Adds the coverage line in one run's output to the counts.
     pub fn add(&mut self, output: &str) {
-        let line = output.lines().find_map(|line| line.strip_prefix(LINE)).unwrap_or_default();
-        let names = || line.split_whitespace();
-        let families = Family::value_variants().iter();
-        let families = families.filter(|it| names().any(|name| it.events().contains(&name)));
-        for name in names().map(str::to_owned).chain(families.map(Family::to_string)) {
+        let families = Family::value_variants().iter().filter(|it| reaches(output, **it));
+        for name in reached(output).map(str::to_owned).chain(families.map(Family::to_string)) {
             *self.0.entry(name).or_default() += 1;
         }
     }

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use crate::campaign::{Campaign, read_history, write};
-use crate::history::History;
+use crate::campaign::{Campaign, RunResult, read_history, write};
+use crate::detection;
+use crate::history::{Expectation, History};
 use crate::worker::Worker;
 
 /// Minimizes the failing scenario in `file`. Saves it after every removal, so that an interrupted
@@ -11,10 +12,18 @@ use crate::worker::Worker;
 pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     let mut worker = Worker::start(campaign.limits)?;
     let mut failure_of = |history: &History| -> Result<Option<String>, String> {
-        let played = campaign.run(&mut worker, "history", history)?;
+        let played = match &history.expectation {
+            Some(Expectation::Detects { mutant, .. }) => {
+                detection::detected(&mut worker, history, mutant)?
+            }
+            _ => Some(campaign.run(&mut worker, "history", history)?),
+        };
         // Strip the digits from the failure message before it is compared, because offsets and
         // times change as the scenario shrinks.
-        Ok(played.failure().map(|it| it.replace(|c: char| c.is_ascii_digit(), "")))
+        Ok(played
+            .as_ref()
+            .and_then(RunResult::failure)
+            .map(|it| it.replace(|c: char| c.is_ascii_digit(), "")))
     };
     let mut history = read_history(file)?;
     let failure = failure_of(&history)?

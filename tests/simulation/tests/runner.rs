@@ -103,6 +103,10 @@ fn a_run_that_shows_nothing_does_not_pass() {
     run.history("fixed", "fails until it is fixed");
     run.expect("play fixed", 1, &["fixed: FAILED obsolete"]);
     run.expect("play fixed --time-limit 0", 1, &["fixed: FAILED timeout"]);
+    run.history("calm", "reaches unclean");
+    run.expect("play calm", 1, &["calm: FAILED unreached"]);
+    run.history("slow", "detects forget-producers as timeout");
+    run.expect("play slow --time-limit 0", 1, &["slow: FAILED undetected"]);
 }
 
 #[test]

@@ -8,6 +8,7 @@
 mod application_text;
 mod applications;
 mod defect;
+mod expectation;
 mod expirations;
 mod family;
 mod flushing;
@@ -25,6 +26,7 @@ pub use applications::{
     Consumer, DelayedConnections, Member, MemberKind, REPLICA_SELECTOR, TransactionalProducer,
 };
 pub use defect::Defect;
+pub use expectation::{Expectation, SCHEDULES};
 pub use family::Family;
 pub use generate::generate;
 pub use text::parse;
@@ -36,8 +38,7 @@ pub use crate::kernel::Activity;
 pub struct History {
     /// A description of what the scenario tests.
     pub comment: Vec<String>,
-    /// If set, the scenario is expected to fail, and this text describes the missing fix.
-    pub fails_until: Option<String>,
+    pub expectation: Option<Expectation>,
     /// The seed for all randomness that the scenario does not specify: latencies, scheduling and
     /// ids.
     pub seed: u64,

@@ -16,8 +16,8 @@ use std::fmt::{self, Display, Formatter};
 use std::str::{FromStr, SplitWhitespace};
 
 use super::{
-    Client, Contents, Disks, Fault, FaultKind, History, Kind, Machine, Operation, OperatorFault,
-    Partition, Producer, Setting, Step, Topic,
+    Client, Contents, Disks, Expectation, Fault, FaultKind, History, Kind, Machine, Operation,
+    OperatorFault, Partition, Producer, Setting, Step, Topic,
 };
 
 const DEFAULT_BROKERS: usize = 3;
@@ -25,8 +25,8 @@ const DEFAULT_BROKERS: usize = 3;
 impl Display for History {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.comment.iter().try_for_each(|line| writeln!(f, "# {line}"))?;
-        if let Some(reason) = &self.fails_until {
-            writeln!(f, "fails until {reason}")?;
+        if let Some(expectation) = &self.expectation {
+            writeln!(f, "{expectation}")?;
         }
         writeln!(f, "seed {}\ncontrollers {}", self.seed, self.controllers)?;
         if self.brokers != DEFAULT_BROKERS {
@@ -248,9 +248,8 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
     let mut words = Words(line.split_whitespace());
     let Some(first) = words.0.next() else { return Ok(()) };
     match first {
-        "fails" => {
-            words.expect("until")?;
-            history.fails_until = Some(words.0.by_ref().collect::<Vec<_>>().join(" "));
+        "fails" | "detects" | "reaches" => {
+            history.expectation = Some(Expectation::read(first, &mut words)?);
         }
         "seed" => history.seed = words.read()?,
         "controllers" => history.controllers = words.read()?,
@@ -306,6 +305,11 @@ impl<'a> Words<'a> {
     pub(super) fn read<T: FromStr>(&mut self) -> Result<T, String> {
         let word = self.word()?;
         word.parse().map_err(|_| format!("invalid value {word}"))
+    }
+
+    /// Consumes the rest of the line.
+    pub(super) fn rest(&mut self) -> String {
+        Vec::from_iter(self.0.by_ref()).join(" ")
     }
 
     pub(super) fn expect(&mut self, wanted: &str) -> Result<(), String> {

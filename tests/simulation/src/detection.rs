@@ -1,0 +1,185 @@
+//! Shows that the checkers detect each mutant, with generated or saved histories.
+
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use mutants::Mutant;
+
+use crate::campaign::{Campaign, NO_PANIC, RunResult, write};
+use crate::cluster::Mode;
+use crate::history::{Expectation, Family, History, SCHEDULES, generate};
+use crate::worker::{Job, Worker};
+
+/// The metadata stores that exist in production, which excludes the simulation's in-memory store.
+const REAL_MODES: [Mode; 2] = [Mode::Raft, Mode::Zookeeper];
+
+#[derive(clap::Args)]
+pub struct Search {
+    /// Test only the mutant with this name.
+    only: Option<String>,
+    /// Fail if a mutant is not detected within this many seeds.
+    #[arg(long, default_value_t = 4000)]
+    within: u64,
+    /// Save the history that detects each mutant in this directory, and skip the mutants that have
+    /// one there.
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
+}
+
+/// The effect of a mutant on one run.
+enum Effect {
+    Unnoticed,
+    /// A check failed, and passes without the mutant.
+    Detected(RunResult),
+    /// The run also fails without the mutant.
+    Unrelated(RunResult),
+}
+
+pub fn is_simulated(mutant: Mutant) -> bool {
+    !mutants::FOUND_WITH_ZOOKEEPER.contains(&mutant)
+}
+
+fn effect(
+    worker: &mut Worker,
+    name: &str,
+    history: &History,
+    mode: Mode,
+    mutant: &str,
+) -> Result<Effect, String> {
+    let mut run = |mutant: &str| {
+        let (name, history, mutant) = (name.into(), history.to_string(), Some(mutant.into()));
+        let (passed, text) = worker.run(&Job { name, history, mode, mutant, plant: None })?;
+        Ok::<_, String>(RunResult { passed, text })
+    };
+    let mutated = run(mutant)?;
+    if !mutated.is_violation() {
+        return Ok(Effect::Unnoticed);
+    }
+    let plain = run("")?;
+    Ok(if plain.passed { Effect::Detected(mutated) } else { Effect::Unrelated(plain) })
+}
+
+/// Passes if `history` fails the check `kind` because of `mutant`, in either mode.
+pub fn replay(
+    worker: &mut Worker,
+    name: &str,
+    history: &History,
+    mutant: &str,
+    kind: &str,
+) -> Result<RunResult, String> {
+    let mut text = String::new();
+    for history in history.schedules() {
+        for mode in modes(history.seed) {
+            let run = format!("{name} with seed {} in {mode:?} mode", history.seed);
+            match effect(worker, &run, &history, mode, mutant)? {
+                Effect::Unnoticed => {}
+                Effect::Unrelated(failed) => return Ok(failed),
+                Effect::Detected(found) if found.kind() == kind => {
+                    let failure = found.failure().unwrap_or_default();
+                    let text = format!("{run}: detected as {failure}\n");
+                    return Ok(RunResult { passed: true, text });
+                }
+                Effect::Detected(found) => {
+                    text = format!("  another check fails: {}\n", found.kind())
+                }
+            }
+        }
+    }
+    let text = format!(
+        "{name}: FAILED undetected: {SCHEDULES} seeds do not detect {mutant} as {kind}\n{text}"
+    );
+    Ok(RunResult { passed: false, text })
+}
+
+/// The failure that `mutant` causes in `history`, in the mode in which a search runs its seed.
+pub fn detected(
+    worker: &mut Worker,
+    history: &History,
+    mutant: &str,
+) -> Result<Option<RunResult>, String> {
+    Ok(match effect(worker, "history", history, modes(history.seed)[0], mutant)? {
+        Effect::Detected(found) => Some(found),
+        Effect::Unnoticed | Effect::Unrelated(_) => None,
+    })
+}
+
+/// Both modes. Consecutive seeds start with different ones.
+fn modes(seed: u64) -> [Mode; 2] {
+    let mut modes = REAL_MODES;
+    modes.rotate_left((seed % 2) as usize);
+    modes
+}
+
+impl Search {
+    /// For each mutant, runs seeds until one detects it. Returns whether all were detected.
+    pub fn run(&self, campaign: &Campaign) -> Result<bool, String> {
+        let only = self.only.as_deref();
+        if let Some(only) = only.filter(|only| mutants::ALL.iter().all(|it| it.1 != *only)) {
+            let names: Vec<&str> = mutants::ALL.iter().map(|it| it.1).collect();
+            return Err(format!("unknown mutant {only}; use one of {}", names.join(", ")));
+        }
+        let mut all_found = true;
+        let wanted = |(mutant, name, _): &&(Mutant, &str, &str)| match (only, campaign.family) {
+            (Some(only), _) => only == *name,
+            (None, Some(family)) => family.mutants().contains(mutant),
+            (None, None) => is_simulated(*mutant),
+        };
+        for (mutant, name, what) in mutants::ALL.iter().filter(wanted) {
+            let file = self.keep.as_ref().map(|it| it.join(format!("{name}.txt")));
+            if file.as_deref().is_some_and(Path::exists) {
+                continue;
+            }
+            let family = campaign.family.or(Family::that_finds(*mutant));
+            let source = family.map(|it| format!(" of family {it}")).unwrap_or_default();
+            match self.find(campaign, name, family)? {
+                Some((seed, found)) => {
+                    println!(
+                        "{seed:>5} seeds{source}: {name}: {what}\n             {}",
+                        found.headline()
+                    );
+                    let (mutant, kind) = ((*name).to_owned(), found.kind().to_owned());
+                    let expectation = Some(Expectation::Detects { mutant, kind });
+                    let history = History { expectation, ..generate(seed, family) };
+                    file.map_or(Ok(()), |file| write(&file, &history.to_string()))?;
+                }
+                None if campaign.is_over_budget() => return Ok(false),
+                None => {
+                    all_found = false;
+                    println!("NOT DETECTED by {} seeds{source}: {name}: {what}", self.within);
+                }
+            }
+        }
+        Ok(all_found)
+    }
+
+    /// Returns the first seed that detects `mutant`, and its failure.
+    fn find(
+        &self,
+        campaign: &Campaign,
+        mutant: &str,
+        family: Option<Family>,
+    ) -> Result<Option<(u64, RunResult)>, String> {
+        let (found, unrelated) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
+        campaign.each(1..self.within.saturating_add(1), |worker, seed| {
+            if campaign.skips(seed) {
+                return Ok(true);
+            }
+            let (name, history) = (format!("seed {seed}"), generate(seed, family));
+            match effect(worker, &name, &history, modes(history.seed)[0], mutant)? {
+                Effect::Unnoticed => Ok(true),
+                Effect::Unrelated(_) => {
+                    let count = unrelated.fetch_add(1, Relaxed) + 1;
+                    let error =
+                        format!("{count} seeds fail without a mutant; run `simulation seeds`");
+                    if count < campaign.max_failures { Ok(true) } else { Err(error) }
+                }
+                Effect::Detected(result) => {
+                    locks::strict::lock(&found).push((seed, result));
+                    Ok(false)
+                }
+            }
+        })?;
+        Ok(found.into_inner().expect(NO_PANIC).into_iter().min_by_key(|(seed, _)| *seed))
+    }
+}

@@ -1,0 +1,59 @@
+//! What a saved history must show, other than that it passes.
+
+use std::fmt::{self, Display, Formatter};
+
+use clap::ValueEnum;
+
+use super::text::Words;
+use super::{Family, History};
+
+/// How many seeds a saved history may use to detect its mutant or reach its family. Any change to
+/// the servers changes the schedule that a seed gives, and some events need a particular schedule.
+pub const SCHEDULES: u64 = 16;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Expectation {
+    /// The history fails. The text describes the missing fix.
+    FailsUntil(String),
+    /// The history passes, and fails the check `kind` once the mutant is enabled.
+    Detects { mutant: String, kind: String },
+    /// The history passes, and one of the family's events happens.
+    Reaches(Family),
+}
+
+impl History {
+    /// This history with its own seed, and then with the following ones.
+    pub fn schedules(&self) -> impl Iterator<Item = Self> {
+        (0..SCHEDULES).map(|step| Self { seed: self.seed.wrapping_add(step), ..self.clone() })
+    }
+}
+
+impl Expectation {
+    /// Parses the rest of a line that starts with `first`.
+    pub(super) fn read(first: &str, words: &mut Words<'_>) -> Result<Self, String> {
+        Ok(match first {
+            "fails" => {
+                words.expect("until")?;
+                Self::FailsUntil(words.rest())
+            }
+            "detects" => {
+                let mutant: String = words.read()?;
+                if mutants::ALL.iter().all(|it| it.1 != mutant) {
+                    return Err(format!("unknown mutant {mutant}"));
+                }
+                Self::Detects { mutant, kind: words.after("as")? }
+            }
+            _ => Self::Reaches(Family::from_str(&words.read::<String>()?, false)?),
+        })
+    }
+}
+
+impl Display for Expectation {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::FailsUntil(reason) => write!(f, "fails until {reason}"),
+            Self::Detects { mutant, kind } => write!(f, "detects {mutant} as {kind}"),
+            Self::Reaches(family) => write!(f, "reaches {family}"),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Runs saved histories, and compares each result with what its file expects.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use crate::campaign::{Campaign, RunResult, read_history};
+use crate::history::{Expectation, Family, History, SCHEDULES};
+use crate::worker::Worker;
+use crate::{coverage, detection};
+
+/// Returns whether every history had the expected result.
+pub fn play(campaign: &Campaign, files: &[PathBuf]) -> Result<bool, String> {
+    let failures = AtomicU64::new(0);
+    let is_in_time = campaign.each(0..files.len() as u64, |worker, index| {
+        let RunResult { passed, text } = play_one(campaign, worker, &files[index as usize])?;
+        print!(
+            "{}",
+            if passed && files.len() > 1 { coverage::without_reached(&text) } else { text }
+        );
+        failures.fetch_add(u64::from(!passed), Relaxed);
+        Ok(true)
+    })?;
+    Ok(is_in_time && failures.into_inner() == 0)
+}
+
+fn play_one(campaign: &Campaign, worker: &mut Worker, file: &Path) -> Result<RunResult, String> {
+    let history = read_history(file)?;
+    let name = file.file_stem().unwrap_or_default().to_string_lossy();
+    let mut played = match &history.expectation {
+        Some(Expectation::Detects { mutant, kind }) => {
+            detection::replay(worker, &name, &history, mutant, kind)?
+        }
+        Some(Expectation::Reaches(family)) => reach(campaign, worker, &name, &history, *family)?,
+        _ => campaign.run(worker, &name, &history)?,
+    };
+    match history.expectation {
+        Some(Expectation::FailsUntil(reason)) if played.passed => {
+            played.passed = false;
+            played.text +=
+                &format!("{name}: FAILED obsolete: remove its line \"fails until {reason}\"\n");
+        }
+        Some(Expectation::FailsUntil(reason)) if played.is_violation() => {
+            played.passed = true;
+            played.text = format!(
+                "{name}: is known to fail until {reason}\n  {}\n",
+                played.failure().unwrap_or_default()
+            );
+        }
+        _ => {}
+    }
+    if !played.passed {
+        played.text += &campaign.reproduction(&format!("play {}", file.display()));
+    }
+    Ok(played)
+}
+
+/// Runs `history` with one seed after another, until a run fails or reaches `family`.
+fn reach(
+    campaign: &Campaign,
+    worker: &mut Worker,
+    name: &str,
+    history: &History,
+    family: Family,
+) -> Result<RunResult, String> {
+    for history in history.schedules() {
+        let played =
+            campaign.run(worker, &format!("{name} with seed {}", history.seed), &history)?;
+        if !played.passed || coverage::reaches(&played.text, family) {
+            return Ok(played);
+        }
+    }
+    let events = family.events().join(" or ");
+    let text = format!("{name}: FAILED unreached: {SCHEDULES} seeds do not reach {events}\n");
+    Ok(RunResult { passed: false, text })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    fn expectation(file: String) -> Option<Expectation> {
+        read_history(&Path::new("histories").join(file)).ok()?.expectation
+    }
+
+    #[test]
+    fn every_family_has_a_history() {
+        for family in Family::value_variants() {
+            let expected = Some(Expectation::Reaches(*family));
+            assert_eq!(expectation(format!("families/{family}.txt")), expected);
+        }
+    }
+
+    #[test]
+    fn every_mutant_has_a_history() {
+        let has_history = |name: &str| {
+            let found = expectation(format!("mutants/{name}.txt"));
+            matches!(found, Some(Expectation::Detects { mutant, .. }) if mutant == name)
+        };
+        let simulated = mutants::ALL.iter().filter(|it| detection::is_simulated(it.0));
+        let missing = Vec::from_iter(simulated.map(|it| it.1).filter(|it| !has_history(it)));
+        assert!(missing.is_empty(), "run `simulation mutants NAME --keep DIR` for {missing:?}");
+    }
+}
