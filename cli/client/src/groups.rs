@@ -19,7 +19,8 @@ use serde::Serialize;
 use crate::Destination::GroupCoordinator;
 use crate::routing::check_ready;
 use crate::{
-    Client, ClientError, EARLIEST, Isolation, LATEST, PartitionName, Position, Routed, check,
+    Client, ClientError, EARLIEST, Isolation, LATEST, OFFSETS_TOPIC, PartitionName, Position,
+    Routed, check,
 };
 
 /// A group, its members and its offsets.
@@ -115,6 +116,7 @@ impl Client {
 
     /// Queries every broker, because each lists only the groups that it coordinates.
     async fn try_list_groups(&mut self) -> Result<BTreeMap<String, (i32, ListedGroup)>> {
+        let coordinators = self.coordinators(OFFSETS_TOPIC).await?;
         let mut all = BTreeMap::new();
         for broker in Vec::from_iter(self.brokers()) {
             let listed = self.call_broker(broker, &ListGroupsRequest::default()).await?;
@@ -123,7 +125,7 @@ impl Client {
             check(format!("cannot list the groups of broker {broker}"), code, None)?;
             all.extend(listed.groups.into_iter().map(|it| (it.group_id.to_string(), (broker, it))));
         }
-        Ok(all)
+        self.check_unmoved(OFFSETS_TOPIC, &coordinators).await.map(|()| all)
     }
 
     /// Finds a group's coordinator, and waits until it has loaded the group.
@@ -389,10 +391,14 @@ impl Client {
         let code = |response: &DeleteGroupsResponse| {
             response.results.first().map_or(0, |result| result.error_code)
         };
+        let before = self.call_describe_groups(group).await?.response.groups;
+        let existed = before.iter().any(|it| it.error_code == 0 && it.group_state != "Dead");
+        // DescribeGroups does not find a group of the consumer protocol.
+        let existed = existed || matches!(self.describe_consumer_group(group).await, Ok(Some(_)));
         let Routed { response, is_repeated, .. } =
             self.route(GroupCoordinator(group), &request, code).await?;
         let result = response.results.first().context("the response does not include the group")?;
-        if is_repeated && result.error_code == ErrorCode::GroupIdNotFound.code() {
+        if is_repeated && existed && result.error_code == ErrorCode::GroupIdNotFound.code() {
             return Ok(());
         }
         check(format!("cannot delete group '{group}'"), result.error_code, None)

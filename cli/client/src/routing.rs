@@ -3,6 +3,7 @@
 //! Any of these roles can move to another broker during a command. Every attempt therefore looks
 //! its broker up again, and [`Client::prepare_retry`] decides whether a failed one is repeated.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, bail};
@@ -35,7 +36,9 @@ pub enum Destination<'a> {
 pub struct Routed<T> {
     pub broker: i32,
     pub response: T,
-    /// Whether an earlier attempt was sent. It may have been applied despite its failure.
+    /// Whether an earlier attempt was sent. It may have been applied despite its failure. So an
+    /// error such as "already exists" means success, but only if the caller saw before that it did
+    /// not apply.
     pub is_repeated: bool,
 }
 
@@ -173,6 +176,29 @@ impl Client {
         }
         let what = format!("cannot find the coordinator of '{}'", key.escape_debug());
         check(what, found.error_code, None).map(|()| found.node_id)
+    }
+
+    /// The leader and leader epoch of each partition of a coordinator's topic. A listing of all
+    /// brokers is complete only if these are the same before and after it.
+    pub(crate) async fn coordinators(&mut self, topic: &str) -> Result<BTreeMap<i32, (i32, i32)>> {
+        let metadata = self.metadata(Some(&[topic.to_owned()])).await?;
+        let each = metadata.topics.iter().flat_map(|it| &it.partitions).map(|it| {
+            let leader = known_leader(topic, it.partition_index, it.leader_id)?;
+            Ok((it.partition_index, (leader, it.leader_epoch)))
+        });
+        each.collect()
+    }
+
+    /// Fails with [`NotReady`] if [`Self::coordinators`] no longer returns `before`.
+    pub(crate) async fn check_unmoved(
+        &mut self,
+        topic: &str,
+        before: &BTreeMap<i32, (i32, i32)>,
+    ) -> Result<()> {
+        if self.coordinators(topic).await? != *before {
+            bail!(NotReady(format!("the leaders of {topic} are changing")));
+        }
+        Ok(())
     }
 
     async fn leader(&mut self, name: &str, partition: i32) -> Result<i32> {

@@ -45,12 +45,14 @@ impl Client {
         };
         let code =
             |response: &CreateTopicsResponse| response.topics.first().map_or(0, |it| it.error_code);
+        let was_absent = self.partition_count(&topic.name).await? == Some(0);
         let Routed { response, is_repeated, .. } =
             self.route(Destination::Controller, &request, code).await?;
         let result = response.topics.first().context("the response does not include the topic")?;
         let exists = ErrorCode::from(result.error_code) == ErrorCode::TopicAlreadyExists;
-        if exists && (may_exist || is_repeated) {
-            return Ok(is_repeated);
+        let is_created = is_repeated && was_absent;
+        if exists && (may_exist || is_created) {
+            return Ok(is_created);
         }
         let what = format!("cannot create topic '{}'", topic.name);
         let outcome = check(what, result.error_code, result.error_message.as_deref());
@@ -72,8 +74,13 @@ impl Client {
         let code = |response: &CreatePartitionsResponse| {
             response.results.first().map_or(0, |it| it.error_code)
         };
-        let response = self.administer(&request, code).await?;
+        let had_fewer = self.partition_count(name).await?.is_some_and(|it| it < count);
+        let Routed { response, is_repeated, .. } =
+            self.route(Destination::Controller, &request, code).await?;
         let result = response.results.first().context("the response does not include the topic")?;
+        if is_repeated && had_fewer && self.partition_count(name).await? == Some(count) {
+            return Ok(());
+        }
         let what = format!("cannot add partitions to topic '{name}'");
         check(what, result.error_code, result.error_message.as_deref())
     }
@@ -92,15 +99,29 @@ impl Client {
         let code = |response: &DeleteTopicsResponse| {
             response.responses.first().map_or(0, |it| it.error_code)
         };
+        let before = self.metadata(Some(names)).await?.topics;
         let Routed { response, is_repeated, .. } =
             self.route(Destination::Controller, &request, code).await?;
-        let is_gone = |code: i16| ErrorCode::from(code) == ErrorCode::UnknownTopicOrPartition;
-        for result in response.responses.iter().filter(|it| !is_repeated || !is_gone(it.error_code))
-        {
+        for result in &response.responses {
+            let existed = before.iter().any(|it| it.name == result.name && it.error_code == 0);
+            let is_gone = result.error_code == ErrorCode::UnknownTopicOrPartition.code();
+            if is_repeated && existed && is_gone {
+                continue;
+            }
             let what =
                 format!("cannot delete topic '{}'", result.name.as_deref().unwrap_or_default());
             check(what, result.error_code, result.error_message.as_deref())?;
         }
         Ok(())
+    }
+
+    /// 0 if the topic does not exist, and `None` if this client may not describe it.
+    async fn partition_count(&mut self, name: &str) -> Result<Option<i32>> {
+        let topic = self.metadata(Some(&[name.to_owned()])).await?.topics.pop();
+        Ok(topic.and_then(|topic| match ErrorCode::from(topic.error_code) {
+            ErrorCode::None => topic.partitions.len().try_into().ok(),
+            ErrorCode::UnknownTopicOrPartition => Some(0),
+            _ => None,
+        }))
     }
 }

@@ -101,12 +101,9 @@ impl Client {
         request: &ListTransactionsRequest,
     ) -> Result<Vec<Transaction>> {
         let unavailable = || "a transaction coordinator is unavailable".to_owned();
-        let metadata = self.metadata(Some(&[TRANSACTION_STATE_TOPIC.to_owned()])).await?;
-        if metadata.topics.iter().flat_map(|it| &it.partitions).any(|it| it.leader_id < 0) {
-            check_ready(ErrorCode::CoordinatorNotAvailable.code(), unavailable)?;
-        }
+        let coordinators = self.coordinators(TRANSACTION_STATE_TOPIC).await?;
         let mut all = BTreeMap::new();
-        for broker in metadata.brokers.iter().map(|it| it.node_id) {
+        for broker in Vec::from_iter(self.brokers()) {
             let what = format!("cannot list the transactions of broker {broker}");
             let listed = self.call_broker(broker, request).await?;
             check_ready(listed.error_code, unavailable)?;
@@ -125,6 +122,7 @@ impl Client {
                 }
             }
         }
+        self.check_unmoved(TRANSACTION_STATE_TOPIC, &coordinators).await?;
         // Filter again: a state may change between ListTransactions and DescribeTransactions.
         let states = &request.state_filters;
         all.retain(|_, it| states.is_empty() || states.iter().any(|state| **state == *it.state));
@@ -251,7 +249,7 @@ impl Client {
     ) -> Result<BTreeSet<OpenTransaction>> {
         let mut suspects = self.open_transactions(only).await?;
         // List the transactions twice, because a single listing can miss those whose coordinator
-        // moves to another broker meanwhile.
+        // moves before the metadata shows it.
         for _ in 0..2 {
             if suspects.is_empty() {
                 break;

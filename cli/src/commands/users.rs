@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use authentication::scram::{random_salt, salted_password};
 use clap::{Args, Subcommand};
-use client::{Client, check};
+use client::{Client, Destination, Routed, check};
+use kafka::ErrorCode;
 use kafka::messages::alter_user_scram_credentials::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -125,6 +126,7 @@ impl Users {
                         &mut client,
                         *mechanism,
                         AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() },
+                        &existing,
                     )
                     .await?;
                 }
@@ -190,6 +192,7 @@ impl Password {
                 client,
                 mechanism,
                 AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() },
+                &[],
             )
             .await?;
         }
@@ -201,10 +204,21 @@ async fn alter(
     client: &mut Client,
     mechanism: ScramMechanism,
     request: AlterUserScramCredentialsRequest,
+    before: &[Credential],
 ) -> Result<()> {
-    let response =
-        client.administer(&request, |it| it.results.first().map_or(0, |it| it.error_code)).await?;
+    let Routed { response, is_repeated, .. } = client
+        .route(Destination::Controller, &request, |it| {
+            it.results.first().map_or(0, |it| it.error_code)
+        })
+        .await?;
     let result = response.results.first().context("the broker returned an empty response")?;
+    let had_it = |it: &Credential| *it.user == *result.user && it.mechanism == mechanism.name();
+    if is_repeated
+        && result.error_code == ErrorCode::ResourceNotFound.code()
+        && before.iter().any(had_it)
+    {
+        return Ok(());
+    }
     let what = format!("cannot change the {mechanism} credential of {:?}", &*result.user);
     check(what, result.error_code, result.error_message.as_deref())
 }

@@ -34,6 +34,8 @@ struct Brokers {
     failover: Failover,
     /// The number of requests before the failover.
     after: usize,
+    /// Whether the topic to create already exists, and the group to delete does not.
+    is_futile: bool,
     requests: Mutex<usize>,
 }
 
@@ -43,11 +45,11 @@ macro_rules! with {
 }
 
 impl Brokers {
-    async fn start(failover: Failover, after: usize) -> Arc<Self> {
+    async fn start(failover: Failover, after: usize, is_futile: bool) -> Arc<Self> {
         let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let listeners = [bind().await, bind().await];
         let ports = listeners.each_ref().map(|it| it.local_addr().unwrap().port());
-        let brokers = Arc::new(Self { ports, failover, after, requests: Mutex::new(0) });
+        let brokers = Arc::new(Self { ports, failover, after, is_futile, requests: Mutex::new(0) });
         for (id, listener) in (1..).zip(listeners) {
             let brokers = brokers.clone();
             tokio::spawn(async move {
@@ -86,6 +88,10 @@ impl Brokers {
         let unless_owner = |error: ErrorCode| if id == owner { 0 } else { error.code() };
         let coordinator = unless_owner(ErrorCode::NotCoordinator);
         let leader = unless_owner(ErrorCode::NotLeaderOrFollower);
+        let change = |moved: ErrorCode, futile: ErrorCode| match id == owner && self.is_futile {
+            true => futile.code(),
+            false => unless_owner(moved),
+        };
         Some(match header.api_key {
             ApiKey::ApiVersions => encode(header, kafka::api_versions_response()),
             ApiKey::Metadata => {
@@ -112,8 +118,10 @@ impl Brokers {
                 encode(header, with!(ConsumerGroupDescribeResponse { groups }))
             }
             ApiKey::DescribeGroups => {
-                let groups =
-                    vec![with!(describe_groups::DescribedGroup { error_code: coordinator })];
+                let groups = vec![with!(describe_groups::DescribedGroup {
+                    error_code: coordinator,
+                    group_state: if self.is_futile { "Dead" } else { "Empty" }.into()
+                })];
                 encode(header, with!(DescribeGroupsResponse { groups }))
             }
             ApiKey::OffsetFetch => {
@@ -131,8 +139,8 @@ impl Brokers {
                 encode(header, with!(OffsetFetchResponse { groups }))
             }
             ApiKey::DeleteGroups => {
-                let results =
-                    vec![with!(delete_groups::DeletableGroupResult { error_code: coordinator })];
+                let error_code = change(ErrorCode::NotCoordinator, ErrorCode::GroupIdNotFound);
+                let results = vec![with!(delete_groups::DeletableGroupResult { error_code })];
                 encode(header, with!(DeleteGroupsResponse { results }))
             }
             ApiKey::ListOffsets => {
@@ -146,7 +154,7 @@ impl Brokers {
                 encode(header, with!(ListOffsetsResponse { topics }))
             }
             ApiKey::CreateTopics => {
-                let error_code = unless_owner(ErrorCode::NotController);
+                let error_code = change(ErrorCode::NotController, ErrorCode::TopicAlreadyExists);
                 let topics = vec![with!(create_topics::CreatableTopicResult { error_code })];
                 encode(header, with!(CreateTopicsResponse { topics }))
             }
@@ -185,16 +193,37 @@ fn encode(header: &RequestHeader, response: impl Message) -> Bytes {
 type Command = fn(&mut Client) -> LocalBoxFuture<'_, Result<i64>>;
 
 async fn assert_survives_failovers(expected: i64, command: Command) {
+    assert_in_every_failover(false, command, |result| *result == Ok(expected)).await;
+}
+
+async fn assert_in_every_failover(
+    is_futile: bool,
+    command: Command,
+    is_right: impl Fn(&Result<i64, String>) -> bool,
+) {
     for failover in [Failover::Move, Failover::Crash] {
         for after in 0.. {
-            let brokers = Brokers::start(failover, after).await;
+            let brokers = Brokers::start(failover, after, is_futile).await;
             let result = command(&mut brokers.client(Duration::from_secs(120)).await).await;
             let result = result.map_err(|error| format!("{error:#}"));
-            assert_eq!(result, Ok(expected), "{failover:?} after {after} requests");
+            assert!(is_right(&result), "{failover:?} after {after} requests: {result:?}");
             if *brokers.requests.lock().unwrap() <= after {
                 break;
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn a_retry_does_not_turn_an_error_into_success() {
+    let create: Command = |client| {
+        Box::pin(async { Ok(client.create_topic(&NewTopic::default(), false).await?.into()) })
+    };
+    let delete: Command =
+        |client| Box::pin(async { client.delete_group("typo").await.map(|()| 0) });
+    for (command, code) in [(create, "TOPIC_ALREADY_EXISTS"), (delete, "GROUP_ID_NOT_FOUND")] {
+        let is_right = |it: &Result<_, String>| it.as_ref().is_err_and(|it| it.contains(code));
+        assert_in_every_failover(true, command, is_right).await;
     }
 }
 
@@ -251,7 +280,7 @@ async fn the_transaction_commands_survive_a_failover() {
 
 #[tokio::test]
 async fn a_failover_that_never_ends_fails_at_the_deadline_with_its_cause() {
-    let brokers = Brokers::start(Failover::Stuck, 0).await;
+    let brokers = Brokers::start(Failover::Stuck, 0, false).await;
     let mut client = brokers.client(Duration::from_secs(60)).await;
     client.wait_policy = WaitPolicy::new(Duration::from_secs(1), |_| {});
     let error = client.open_transactions(None).await.unwrap_err().to_string();
