@@ -9,9 +9,11 @@ WORKDIR /src
 COPY . .
 # The commit that the programs report as their build.
 ARG JANUS_BUILD=unknown
-# Compiled dependencies are kept in the build cache instead of an image layer.
+# Compiled dependencies are kept in the build cache instead of an image layer. All clones share that cache,
+# so the sources get a new time, or cargo could take another clone's build for theirs.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/target \
-    CARGO_TARGET_DIR=/target cargo build --locked --release --bins \
+    find . -name '*.rs' -exec touch {} + \
+ && CARGO_TARGET_DIR=/target cargo build --locked --release --bins \
         -p janus -p janus-broker -p janus-controller -p container \
  && deploy/packages/licenses >/crates \
  && cd /target/release && install -D -s -t /out janus janus-broker janus-controller janus-server kafka-tools

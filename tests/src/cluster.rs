@@ -385,6 +385,11 @@ pub fn binaries() -> PathBuf {
         .into()
 }
 
+/// The directory of the unoptimized programs, which `make demo` builds.
+pub fn demo_binaries() -> PathBuf {
+    std::env::var_os("JANUS_DEMO_BIN_DIR").expect("make sets JANUS_DEMO_BIN_DIR").into()
+}
+
 /// `janus WORDS`, isolated from the caller's environment.
 pub fn janus(words: &str) -> Program {
     janus_of(&binaries(), words)

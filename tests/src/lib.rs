@@ -26,8 +26,8 @@ mod znodes;
 pub use browser::{Browser, http};
 pub use clients::{JavaClient, QUICK_JVM, java_source, kafka_tool, kcat, python};
 pub use cluster::{
-    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, janus, with_any_cluster, with_cluster,
-    with_cluster_in, with_cluster_of, with_old_cluster,
+    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, demo_binaries, janus, with_any_cluster,
+    with_cluster, with_cluster_in, with_cluster_of, with_old_cluster,
 };
 pub use machines::{
     FOURTH_MACHINE, Machines, host, with_bare_machines, with_machines, with_secured_machines,
