@@ -1,7 +1,12 @@
 # Two commands do it all on a fresh Debian machine: `make demo` and `make test`. `make help` lists the `##` lines.
 
-# Outside the clone, so that another clone does not compile everything again.
-export CARGO_TARGET_DIR ?= $(HOME)/.cache/janus/target
+# Clones share the intermediate files, so that dependencies are compiled once. Each has its own programs, and its own
+# build of the workspace: see .cargo/rustc-wrapper.
+export CARGO_BUILD_BUILD_DIR := $(or $(CARGO_BUILD_BUILD_DIR),$(CARGO_TARGET_DIR),$(HOME)/.cache/janus/target)
+export CARGO_TARGET_DIR ?= $(CURDIR)/target
+# Without these, clones would still share a dynamic library, whose name cargo does not hash, and clippy's results.
+export __CARGO_DEFAULT_LIB_METADATA = janus
+export CLIPPY_CONF_DIR = $(CURDIR)
 KAFKA_HOME ?= $(HOME)/.cache/janus/kafka-4.3.0
 export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
 # The last version with ZooKeeper.
@@ -13,8 +18,8 @@ SUITES_HOME ?= $(HOME)/.cache/janus/client-suites
 FLINK_BUILD ?= $(HOME)/.cache/janus/flink
 STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
 export TESTCONTAINERS_HOME ?= $(HOME)/.cache/janus/testcontainers
-# The commit of the release that the upgrade tests start from: 0.2.0.
-RELEASED = 777b8f5
+# The commit of the latest release, from which the rolling upgrade starts.
+RELEASED = ff4e6b7d
 export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
 # The last release with feature level 1, whose servers a finalized cluster must lock out: 0.1.0.
 LEVEL_1 = a5ebc50
@@ -38,10 +43,13 @@ BUILD_DEV = $(DEV_CFLAGS) cargo build $(DEV_FLAGS)
 BUILD_TESTING = cargo build --locked --profile testing -p janus -p janus-broker -p janus-controller -p disk-faults \
     -p container -p simulation -p switch-model
 TESTING = $(CARGO_TARGET_DIR)/testing
+DEV = $(CARGO_TARGET_DIR)/debug
 # The programs that the end-to-end tests run.
 UNDER_TEST = $(TESTING)
-CARGO_NEXTEST = $(DEV_CFLAGS) $(TOOLS_HOME)/bin/cargo-nextest nextest
-NEXTEST = JANUS_BIN_DIR=$(UNDER_TEST) JANUS_PYTHON=$(PYTHON_HOME)/bin/python $(CARGO_NEXTEST) run $(DEV_FLAGS)
+CARGO_DENY = $(TOOLS_HOME)/cargo-deny/bin/cargo-deny --locked --workspace
+CARGO_NEXTEST = env $(DEV_CFLAGS) $(TOOLS_HOME)/cargo-nextest/bin/cargo-nextest nextest
+NEXTEST = JANUS_BIN_DIR=$(UNDER_TEST) JANUS_DEMO_BIN_DIR=$(DEV) JANUS_PYTHON=$(PYTHON_HOME)/bin/python \
+    python3 tests/setup/summarize.py $@ $(CARGO_NEXTEST) run $(DEV_FLAGS)
 NEXTEST_SOAK = JANUS_SOAK=1 $(NEXTEST) --profile soak
 # A nextest filter expression, for example: make e2e FILTER='test(kills::)'
 FILTER ?= all()
@@ -52,7 +60,9 @@ SELECTED = ($(FILTER)) & ($(PERMITTED))
 STAGES = $(MAKE) --no-print-directory --keep-going -j1
 
 SIMULATION = $(TESTING)/simulation
+# The saved histories: those that once failed, and one of each family.
 HISTORIES = tests/simulation/histories/*.txt
+FAMILY_HISTORIES = tests/simulation/histories/families/*.txt
 # Where `make soak` keeps its progress and the histories that failed.
 SOAK ?= $(HOME)/.cache/janus/soak
 SEEDS ?= 10000
@@ -83,67 +93,74 @@ build-test-programs: tools
 build-simulation: tools
 	$(BUILD_TESTING) --bin simulation
 
-build-tests: tools
-	$(BUILD_DEV) --bins --tests
+build-tests: build-demo
+	$(BUILD_DEV) --tests
 
 # Naming an example gives the dependencies the features that they have in tests, so `make test` reuses this build.
 build-demo: tools
 	$(BUILD_DEV) --bin janus --bin janus-broker --bin janus-controller --example shop
+	$(DEV_CFLAGS) cargo build --locked -p disk-faults
 
 # Runs the online shop on a cluster through two faults and two mode switches, and reports lost and duplicated records.
 # Without ZooKeeper it skips the switches. On a terminal, the shop and its console keep running until Ctrl-C.
 demo: build-demo ## Run an online shop through two faults and two mode switches
 	@tests/setup/packages default-jre-headless zookeeper || [ $(MODE) = raft ] || [ -n "$$ZOOKEEPER_HOME" ]
-	$(CARGO_TARGET_DIR)/debug/janus demo --page --mode $(MODE)
+	@trap : INT; $(DEV)/janus demo --page --mode $(MODE); status=$$?; \
+	printf '\n%s\n    %s\n    %s\n' 'The programs are built. To start your own cluster (docs/quick-start.md), run:' \
+	    'export PATH="$(DEV):$$PATH"' 'janus up --detach'; exit $$status
 
 # The quick loop, from one debug build: no JVM, cluster or root.
 check: ## Lint, and run the tests that need no JVM, cluster or root
 	@$(STAGES) lint-quick check-tests check-histories
 
 check-tests: tools-check
-	$(NEXTEST) --profile check -E '$(SELECTED)'
+	$(NEXTEST) --tests --profile check -E '$(SELECTED)'
 
 check-histories: build-tests
 	for mode in raft zookeeper; do \
-	    $(CARGO_TARGET_DIR)/debug/simulation --mode $$mode seeds --from 1001 --count 10 || exit 1; \
+	    $(DEV)/simulation --mode $$mode seeds --from 1001 --count 10 || exit 1; \
 	done
 
-test: ## Run the crate tests, the saved histories and the main end-to-end tests, with the demo's build
-	@$(STAGES) main-histories check-histories main-tests
+# The tools are downloaded while the tests compile.
+test: ## Run the crate tests, a history of each family and the main end-to-end tests, with the demo's build
+	@tests/setup/packages $(CLIENT_PACKAGES)
+	@$(MAKE) --no-print-directory --jobs tools-clients build-tests
+	@$(STAGES) main-histories main-tests
 
-test-all: ## Run everything that CI runs: `make test`, lint and all other tests
+test-all: ## Run `make test`, lint and all other tests
 	@$(STAGES) test test-rest
 
+ci: ## Run `make demo` and `make test` in a clean Debian root, and then the rest of `make test-all` (root)
+	.ci/run
+
 test-rest:
-	@$(STAGES) lint switch-model other-histories seeds other-tests
+	@$(STAGES) lint switch-model check-histories histories mutant-histories seeds other-tests
 
 main-histories: build-tests
-	for mode in raft zookeeper; do \
-	    $(CARGO_TARGET_DIR)/debug/simulation --mode $$mode play $(HISTORIES) || exit 1; \
-	done
+	for mode in raft zookeeper; do $(DEV)/simulation --mode $$mode play $(FAMILY_HISTORIES) || exit 1; done
 
-other-histories: build-simulation
-	$(SIMULATION) --mode memory play $(HISTORIES)
+mutant-histories: build-simulation
+	$(SIMULATION) play tests/simulation/histories/mutants/*.txt
 
 # The profile `main` of .config/nextest.toml selects the tests.
-main-tests: UNDER_TEST = $(CARGO_TARGET_DIR)/debug
-main-tests: build-tests tools-clients
-	$(NEXTEST) --profile main -E '$(SELECTED)'
+main-tests: UNDER_TEST = $(DEV)
+main-tests: tools-clients build-tests
+	$(NEXTEST) --tests --profile main -E '$(SELECTED)'
 
 other-tests: build-test-programs build-tests tools-test
-	$(NEXTEST) --profile main --ignore-default-filter -E 'not default() & $(SELECTED)'
+	$(NEXTEST) --tests --profile main --status-level pass --ignore-default-filter -E 'not default() & $(SELECTED)'
 
 # Crate tests and end-to-end tests in one run, so that their waits overlap.
 all-tests: build-test-programs build-tests tools-test
 	$(NEXTEST) -E '$(SELECTED)'
 
 # Real binaries and real Kafka clients.
-e2e: build-test-programs tools-test ## Run the end-to-end tests; FILTER='test(kills::)' selects some
+e2e: build-test-programs build-demo tools-test ## Run the end-to-end tests; FILTER='test(kills::)' selects some
 	$(BUILD_DEV) --bin janus-broker --bin janus-controller --bin simulation --test end_to_end
 	$(NEXTEST) --test end_to_end -E '$(SELECTED)'
 
 # Every history that ever failed, and a fixed range of seeds.
-simulation: histories seeds ## Replay the simulation's histories and a fixed range of seeds
+simulation: histories mutant-histories seeds ## Replay the simulation's histories and a fixed range of seeds
 
 histories: build-simulation
 	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode play $(HISTORIES) || exit 1; done
@@ -331,12 +348,15 @@ lint-clients: tools-java
 lint-quick: tools-check
 	cargo fmt --all -- --check
 	$(DEV_CFLAGS) cargo clippy $(DEV_FLAGS) --all-targets --features mutant-servers/servers,fuzz/fuzzer -- -D warnings
-	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check licenses bans sources
+	$(CARGO_DENY) check licenses bans sources
 	tests/setup/lint-scripts
 	tests/setup/lint-sources python $(LINTERS_HOME)
 
 audit: tools-check ## Check the dependencies for security advisories (network)
-	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check advisories
+	$(CARGO_DENY) check advisories
+
+shell: tools ## Start a shell in which cargo uses the same build as make
+	@env -u MAKEFLAGS -u JANUS_BUILD $(if $(filter file,$(origin CARGO_TARGET_DIR)),-u CARGO_TARGET_DIR) "$${SHELL:-sh}"
 
 fix: ## Format the code
 	cargo fmt --all
@@ -400,13 +420,20 @@ install: build ## Install the fully optimized programs in PREFIX
 	install -d $(PREFIX)/lib
 	install -m 644 $(CARGO_TARGET_DIR)/release/libdisk_faults.so $(PREFIX)/lib
 
-tools:
+own-build:
+	@tests/setup/clone
+
+tools: own-build
 	@tests/setup/packages $(BUILD_PACKAGES)
 	@tests/setup/rust
 
-tools-check: tools
+tools-nextest: tools
+	@tests/setup/packages python3-venv
+	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-nextest 0.9.132
+
+tools-check: tools-nextest
 	@tests/setup/packages python3-venv shellcheck
-	@tests/setup/cargo-tools $(TOOLS_HOME)
+	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-deny 0.19.0
 
 tools-java:
 	@tests/setup/packages maven default-jdk-headless
@@ -417,15 +444,15 @@ tools-java:
 tools-compatibility: tools-java
 	@tests/setup/packages iproute2 kcat python3 zookeeper
 
-tools-clients: tools
+# All that `make test` needs. Kafka 3.9 has a ZooKeeper with TLS.
+tools-clients: tools-nextest
 	@tests/setup/packages $(CLIENT_PACKAGES)
-	@tests/setup/cargo-tools $(TOOLS_HOME)
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
+	@tests/setup/kafka 3.9.1 $(KAFKA_ZOOKEEPER_HOME)
 	@tests/setup/python $(PYTHON_HOME)
 
 tools-test: tools-clients
 	@tests/setup/packages $(TEST_PACKAGES)
-	@tests/setup/kafka 3.9.1 $(KAFKA_ZOOKEEPER_HOME)
 
 tools-bench: tools-test
 	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)

@@ -20,8 +20,6 @@ jobs:
     container:
       image: rust:1.95-bookworm
       options: --privileged --init --shm-size=2g
-    env:
-      CARGO_INCREMENTAL: 0
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -30,7 +28,9 @@ jobs:
           cache: false
       - uses: actions/cache@v4
         with:
-          path: ~/.cache/janus
+          path: |
+            ~/.cache/janus/*
+            !~/.cache/janus/ci
           key: test-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'tests/setup/*') }}
           restore-keys: test-
-      - run: make test-all
+      - run: make ci

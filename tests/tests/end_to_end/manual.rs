@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 use tests::manual::{assert_generated, code_blocks, examples, read, root};
-use tests::{Program, binaries, janus};
+use tests::{Program, binaries, demo_binaries, janus};
 
 /// Shell setup for the manual's commands. The binaries are already built, so `make` only does a dry
 /// run.
@@ -21,12 +21,22 @@ bootstrap() { sed -n 's|^listeners=PLAINTEXT://\([^,]*\).*|\1|p' janus-data/brok
 struct Home(TempDir);
 
 impl Home {
+    /// A directory whose `target/debug` has only what `make demo` builds.
+    fn after_the_demo() -> Self {
+        let home = TempDir::new().unwrap();
+        let programs = home.path().join("target/debug");
+        fs::create_dir_all(&programs).unwrap();
+        for name in ["janus", "janus-broker", "janus-controller", "libdisk_faults.so"] {
+            fs::copy(demo_binaries().join(name), programs.join(name)).unwrap();
+        }
+        Self(home)
+    }
+
     fn shell(&self) -> Program {
-        let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
         Program::new("bash")
             .variable("HOME", self.0.path().to_str().unwrap())
             .variable("SOURCES", root().canonicalize().unwrap().to_str().unwrap())
-            .variable("PATH", &path)
+            .variable("JANUS_BIN_DIR", "")
             .variable("JANUS_DATA", "")
             .variable("JANUS_BOOTSTRAP", "")
             .limit(Duration::from_secs(400))
@@ -51,7 +61,7 @@ impl Drop for Home {
 
 #[test]
 fn the_commands_of_the_readme_work() {
-    let home = Home(TempDir::new().unwrap());
+    let home = Home::after_the_demo();
     // Remove the experiment's time limits, which a busy test machine could exceed.
     let experiment = read("cli/lab/experiments/leader-kill.toml");
     let (untimed, _) = experiment.split_once("[limits]").unwrap();
@@ -70,10 +80,14 @@ fn the_commands_of_the_readme_work() {
 
 #[test]
 fn the_commands_of_the_quick_start_work() {
-    let home = Home(TempDir::new().unwrap());
-    let mut output = String::new();
+    let home = Home::after_the_demo();
+    let (mut output, mut exports) = (String::new(), String::new());
     for mut example in examples("docs/quick-start.md") {
-        example.commands = script(&example.commands);
+        // Each block runs in a new shell, which needs the variables of the earlier blocks.
+        let commands = exports.clone() + &example.commands;
+        let exported = example.commands.lines().filter(|line| line.starts_with("export "));
+        exports.extend(exported.flat_map(|line| [line, "\n"]));
+        example.commands = script(&commands);
         output += &example.check(|| home.shell());
     }
     for expected in ["alice ordered a book", "alice=book", "bob=lamp", "carol=desk"] {

@@ -26,12 +26,18 @@ fn commands_and_responses() {
             command_line::topics_records_groups_and_configuration_go_the_whole_way,
             command_line::what_cannot_be_done_says_what_where_and_what_to_do,
             command_line::records_that_cannot_be_written_are_not_committed,
-            console::a_record_is_found_and_what_it_holds_is_text,
             kafka_tools::the_cluster_the_quorum_and_the_versions_are_described,
             batches::invalid_batches_are_rejected,
             batches::a_rejected_first_batch_is_not_overtaken,
             answers::answers_are_those_of_kafka,
         ]);
+    });
+}
+
+#[test]
+fn records_in_the_console() {
+    with_cluster(&[], |cluster| {
+        cluster.run_cases(cases![console::a_record_is_found_and_what_it_holds_is_text]);
     });
 }
 
