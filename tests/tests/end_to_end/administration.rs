@@ -128,7 +128,8 @@ fn voters(cluster: &Cluster) -> Vec<(i64, String)> {
 }
 
 #[test]
-fn random_commands_keep_the_quorum_and_the_minimum_isr() {
+#[ignore = "make soak"]
+fn soak_random_commands_keep_the_quorum_and_the_minimum_isr() {
     with_cluster(&["--brokers 5"], |cluster| {
         cluster.create_topic("orders", 4, &["min.insync.replicas=2"]);
         cluster.json("topics move orders:0 --to 1,2,5");

@@ -71,7 +71,8 @@ impl Workload<'_> {
 }
 
 #[test]
-fn a_running_group_migrates_to_the_consumer_protocol_and_back() {
+#[ignore = "make soak"]
+fn soak_a_running_group_migrates_to_the_consumer_protocol_and_back() {
     let member = JavaClient::compile("GroupMember");
     with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 4, &[]);

@@ -101,7 +101,8 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) 
 }
 
 #[test]
-fn offsets_survive_a_restart_of_all_and_end_with_their_group() {
+#[ignore = "make soak"]
+fn soak_offsets_survive_a_restart_of_all_and_end_with_their_group() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 2, &[]);
         produce(cluster, 0, 0, 30);

@@ -178,7 +178,8 @@ pub(crate) fn offsets_are_found_and_records_deleted(cluster: &Cluster) {
 }
 
 #[test]
-fn preferred_leaders_come_back_and_replicas_are_moved() {
+#[ignore = "make soak"]
+fn soak_preferred_leaders_come_back_and_replicas_are_moved() {
     with_cluster(&["auto.leader.rebalance.enable=false"], |cluster| {
         cluster.create_topic("orders", 3, &[]);
         let preferred: Vec<i64> =

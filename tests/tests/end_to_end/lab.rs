@@ -159,7 +159,8 @@ fn an_interrupted_run_gives_somebodys_cluster_back_whole() {
 
 /// Runs only the first fault experiment of `make campaigns`, because the full set takes hours.
 #[test]
-fn campaigns_keep_a_table_of_what_has_passed_so_far() {
+#[ignore = "make soak"]
+fn soak_campaigns_keep_a_table_of_what_has_passed_so_far() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("out");
     let run = janus("lab run campaigns --repeats 1 --out").argument(&out).start();

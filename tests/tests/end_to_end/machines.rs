@@ -22,7 +22,8 @@ const ANOTHER: &str = "a standby's machine";
 const ENSEMBLE_LEADER: &str = "the ensemble leader's machine";
 
 #[test]
-fn a_machine_that_is_cut_off_is_replaced_and_comes_back() {
+#[ignore = "make soak"]
+fn soak_a_machine_that_is_cut_off_is_replaced_and_comes_back() {
     with_machines("machines::a_machine_that_is_cut_off_is_replaced_and_comes_back", |machines| {
         assert_systemd_accepts_the_units(machines);
         machines.wait_until_in_sync();
@@ -52,7 +53,8 @@ fn a_machine_that_is_cut_off_is_replaced_and_comes_back() {
 }
 
 #[test]
-fn brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
+#[ignore = "make soak"]
+fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
     let name =
         "machines::brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write";
     with_machines(name, |machines| {

@@ -35,7 +35,8 @@ fn coordinators(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn brokers_serve_what_they_lead_while_nobody_coordinates() {
+#[ignore = "make soak"]
+fn soak_brokers_serve_what_they_lead_while_nobody_coordinates() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         let report_of_load = under_load(cluster, |load| {
             let coordinators = coordinators(cluster);
@@ -62,7 +63,8 @@ fn brokers_serve_what_they_lead_while_nobody_coordinates() {
 }
 
 #[test]
-fn servers_of_the_ensemble_die_one_after_the_other() {
+#[ignore = "make soak"]
+fn soak_servers_of_the_ensemble_die_one_after_the_other() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         let report_of_load = under_load(cluster, |load| {
             for number in 0..ENSEMBLE_KILLS {

@@ -34,7 +34,8 @@ fn topics(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns() {
+#[ignore = "make soak"]
+fn soak_a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("before", 3, &["retention.ms=86400000"]);
         let command = match cluster.mode {
@@ -119,7 +120,8 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
 /// ZooKeeper can restart empty, for example if its volumes are not persistent. Controllers must not
 /// treat that as a new cluster, because continuing with empty metadata would delete every log.
 #[test]
-fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
+#[ignore = "make soak"]
+fn soak_an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.expect_error("metadata store rejected");
         cluster.expect_error("has lost the metadata");

@@ -37,7 +37,8 @@ fn restart(cluster: &Cluster, broker: usize) -> Value {
 }
 
 #[test]
-fn a_broker_that_was_quiet_reads_next_to_nothing_after_a_kill() {
+#[ignore = "make soak"]
+fn soak_a_broker_that_was_quiet_reads_next_to_nothing_after_a_kill() {
     const PARTITIONS: usize = 2_000;
     const RUNS: i64 = 3;
     const LINES: i64 = 10_000;

@@ -73,7 +73,8 @@ fn java_offsets_tools() {
 }
 
 #[test]
-fn java_configs_tool() {
+#[ignore = "make soak"]
+fn soak_java_configs_tool() {
     with_any_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             kafka_tools::kafka_configs_changes_topics_and_brokers_while_they_run
@@ -82,7 +83,8 @@ fn java_configs_tool() {
 }
 
 #[test]
-fn java_console_clients() {
+#[ignore = "make soak"]
+fn soak_java_console_clients() {
     with_any_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             kafka_tools::console_clients_and_kafka_consumer_groups_share_a_group

@@ -14,7 +14,8 @@ const EAGER: [&str; 4] = [
 ];
 
 #[test]
-fn kafka_dump_log_reads_every_file_of_a_used_cluster() {
+#[ignore = "make soak"]
+fn soak_kafka_dump_log_reads_every_file_of_a_used_cluster() {
     with_any_cluster(&["log.segment.bytes=1048576"], |cluster| {
         cluster.create_topic("orders", 2, &[]);
         let line = "a line of text that is as long as many lines are, to fill the segments soon";

@@ -233,7 +233,8 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
 }
 
 #[test]
-fn a_switch_survives_the_death_of_any_server() {
+#[ignore = "make soak"]
+fn soak_a_switch_survives_the_death_of_any_server() {
     let folder = tempfile::tempdir().unwrap();
     let run = format!("lab run switch-kills --mode raft --repeats {DEATHS} -o json --out");
     let run = janus(&run).argument(folder.path().join("out")).limit(Duration::from_secs(600));

@@ -149,8 +149,7 @@ impl Brokers {
                     offset: END
                 })];
                 let name = "orders".into();
-                let topics =
-                    vec![with!(list_offsets::ListOffsetsTopicResponse { name, partitions })];
+                let topics = vec![list_offsets::ListOffsetsTopicResponse { name, partitions }];
                 encode(header, with!(ListOffsetsResponse { topics }))
             }
             ApiKey::CreateTopics => {
