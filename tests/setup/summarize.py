@@ -15,7 +15,7 @@ REPORTS = Path("target/nextest")
 MESSAGE_CHARACTERS_MAX = 240
 # The first panic is the cause. Later ones come from the harness, or from threads that waited for the first.
 PANIC = re.compile(
-    r" panicked at \S+\n(.*?)(?=^note: run with|^stack backtrace:|^thread '|^--- |^the test failed|\Z)",
+    r" panicked at \S+\n(.*?)(?=^note: run with|^stack backtrace:|^thread '|^the test failed|\Z)",
     re.MULTILINE | re.DOTALL,
 )
 RETURNED_ERROR = re.compile(r"^(Error: .*)", re.MULTILINE)
