@@ -1,6 +1,9 @@
 //! The replicated state machine: the cluster image, in memory, on every controller.
 //!
 //! Standbys apply entries as the leader commits them, so a new leader has nothing to load.
+//!
+//! The image never changes on the raft thread, which must keep sending heartbeats. The size of a
+//! batch does not tell how long it takes: a few bytes delete a topic with all its partitions.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,9 +25,9 @@ use crate::types::{
 
 type MachineSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// The largest batch of metadata records that is applied directly on the raft thread. Larger ones
-/// take milliseconds, so they run on a blocking thread to avoid delaying raft heartbeats.
-const INLINE_BYTES_MAX: usize = 32 << 10;
+/// How many entries a blocking thread applies at once, so that replaying a long log needs few
+/// thread switches.
+const CHUNK_ENTRIES_MAX: usize = 64;
 /// How many recent metadata images are kept, so that a new active controller can send brokers only
 /// the changes that they missed. The images share all unchanged data.
 const RECENT_IMAGES: usize = 16;
@@ -120,8 +123,21 @@ impl SharedState {
         recent.push_back((offset, image));
     }
 
-    /// Applies a batch. Only the state machine calls this, so there are no concurrent changes.
-    fn apply(&self, log_id: LogId, batch: &Batch) -> io::Result<Applied> {
+    /// Applies an entry. Only the state machine calls this, so there are no concurrent changes.
+    fn apply(&self, Entry { log_id, payload }: Entry) -> io::Result<Applied> {
+        match payload {
+            EntryPayload::Blank => self.lock().applied = Some(log_id),
+            EntryPayload::Membership(membership) => {
+                let mut state = self.lock();
+                state.membership = Membership::new(Some(log_id), membership);
+                state.applied = Some(log_id);
+            }
+            EntryPayload::Normal(batch) => return self.apply_batch(log_id, &batch),
+        }
+        Ok(Applied::Done)
+    }
+
+    fn apply_batch(&self, log_id: LogId, batch: &Batch) -> io::Result<Applied> {
         let records = records_of(log_id, batch)?;
         let mut next = self.lock().clone();
         let outcome = next.apply(log_id, batch.epoch, &records);
@@ -195,34 +211,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((state.applied, state.membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        while let Some((entry, responder)) = entries.try_next().await? {
-            let log_id = entry.log_id;
-            let outcome = match entry.payload {
-                EntryPayload::Blank => {
-                    self.state.lock().applied = Some(log_id);
-                    Applied::Done
+        let mut chunks = entries.try_ready_chunks(CHUNK_ENTRIES_MAX);
+        while let Some(chunk) = chunks.try_next().await.map_err(|failed| failed.1)? {
+            let (entries, responders): (Vec<_>, Vec<_>) = chunk.into_iter().unzip();
+            let state = self.state.clone();
+            let apply = move || entries.into_iter().map(|entry| state.apply(entry)).collect();
+            let outcomes: Vec<Applied> = self.blocking_work.run(apply).await?;
+            for (responder, outcome) in responders.into_iter().zip(outcomes) {
+                if let Some(responder) = responder {
+                    responder.send(outcome);
                 }
-                EntryPayload::Membership(membership) => {
-                    let mut state = self.state.lock();
-                    state.membership = Membership::new(Some(log_id), membership);
-                    state.applied = Some(log_id);
-                    Applied::Done
-                }
-                EntryPayload::Normal(batch) => {
-                    let state = self.state.clone();
-                    if batch.records.len() > INLINE_BYTES_MAX {
-                        self.blocking_work.run(move || state.apply(log_id, &batch)).await?
-                    } else {
-                        state.apply(log_id, &batch)?
-                    }
-                }
-            };
-            if let Some(responder) = responder {
-                responder.send(outcome);
             }
         }
         Ok(())
@@ -244,14 +246,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> io::Result<()> {
         let directory = self.directory.clone();
         let index = meta.last_log_id.map_or(0, |it| it.index);
+        let (latest, state) = (self.latest.clone(), self.state.clone());
         let install = move || {
-            let state = file.load()?;
-            Ok((file.finalize(&directory, index)?, state))
+            let loaded = file.load()?;
+            latest.set(loaded.meta(), file.finalize(&directory, index)?);
+            state.replace(loaded);
+            Ok(())
         };
-        let (file, state) = self.blocking_work.run(install).await?;
-        self.latest.set(state.meta(), file);
-        self.state.replace(state);
-        Ok(())
+        self.blocking_work.run(install).await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<MachineSnapshot>> {
@@ -294,17 +296,50 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
     use super::*;
     use crate::types::NodeKey;
     use metadata::Cluster;
     use openraft::impls::leader_id_std::LeaderId;
     use openraft::vote::RaftLeaderId;
 
-    fn apply(state: &mut State, term: u64, epoch: (u32, u64), id: &str) -> Applied {
+    fn log_id(term: u64, index: u64) -> LogId {
         let key = NodeKey { id: 1, directory_id: metadata::Uuid::nil() };
-        let log_id = LogId::new(LeaderId::new(term, key).to_committed(), 1);
+        LogId::new(LeaderId::new(term, key).to_committed(), index)
+    }
+
+    fn apply(state: &mut State, term: u64, epoch: (u32, u64), id: &str) -> Applied {
         let epoch = ControllerEpoch { generation: epoch.0, term: epoch.1 };
-        state.apply(log_id, epoch, &[Record::Cluster(Cluster { id: id.into() })])
+        state.apply(log_id(term, 1), epoch, &[Record::Cluster(Cluster { id: id.into() })])
+    }
+
+    /// The runtime has one thread, as raft's has.
+    #[tokio::test]
+    async fn raft_keeps_running_while_even_the_smallest_batch_is_applied() {
+        let mut machine = StateMachine::new(PathBuf::new(), None, BlockingWork::OnThreads);
+        let state = machine.state();
+        let (locked, is_locked) = mpsc::channel();
+        let (heartbeat, heartbeats) = mpsc::channel();
+        // Holding this lock makes the batch take until another task of the runtime has run.
+        let recent = state.recent.clone();
+        let slow = std::thread::spawn(move || {
+            let _recent = locks::strict::lock(&recent);
+            locked.send(()).unwrap();
+            heartbeats.recv_timeout(Duration::from_secs(30))
+        });
+        is_locked.recv().unwrap();
+        tokio::spawn(async move { heartbeat.send(()) });
+
+        let records = metadata::codec::encode_records(&[Record::TopicRemoved("large".into())]);
+        let epoch = ControllerEpoch { generation: 1, term: 1 };
+        let payload = EntryPayload::Normal(Batch { epoch, records: records.into() });
+        let entry = Entry { log_id: log_id(1, 7), payload };
+        machine.apply(futures::stream::iter([Ok((entry, None))])).await.unwrap();
+
+        assert_eq!(slow.join().unwrap(), Ok(()), "the batch blocked raft's thread");
+        assert_eq!(state.lock().offset, 7);
     }
 
     #[test]
@@ -323,9 +358,7 @@ mod tests {
         let mut state = State::default();
         apply(&mut state, 3, (1, 3), "first");
         assert_eq!(state.offset, 1);
-        let key = NodeKey { id: 1, directory_id: metadata::Uuid::nil() };
-        let late = LogId::new(LeaderId::new(4, key).to_committed(), 2);
-        state.apply(late, ControllerEpoch { generation: 1, term: 3 }, &[]);
+        state.apply(log_id(4, 2), ControllerEpoch { generation: 1, term: 3 }, &[]);
         assert_eq!(state.offset, 1);
     }
 

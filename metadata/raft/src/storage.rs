@@ -38,16 +38,16 @@ pub trait Storage: Send + Sync + 'static {
     /// Closes the storage, so that it can be opened again. Later calls fail.
     async fn close(&self);
 
-    /// Where the raft store runs its own blocking file I/O.
+    /// Where the raft store runs its own blocking work.
     fn blocking_work(&self) -> BlockingWork;
 }
 
-/// Where blocking disk I/O runs.
+/// Where blocking work runs: disk I/O, and changes to the metadata image.
 #[derive(Clone, Copy, Debug)]
 pub enum BlockingWork {
-    /// Run disk I/O on tokio's blocking threads, so that it does not delay raft heartbeats.
+    /// Run it on tokio's blocking threads, so that it does not delay raft heartbeats.
     OnThreads,
-    /// Run disk I/O on the calling thread. A simulation is deterministic only on a single thread.
+    /// Run it on the calling thread. A simulation is deterministic only on a single thread.
     InPlace,
 }
 
