@@ -116,8 +116,13 @@ fn judge(begin: Instant, cluster: Cluster, test: impl FnOnce(&Cluster)) {
         eprintln!("--- the failure\n{message}");
         resume_unwind(failure);
     }
-    let name = std::thread::current().name().unwrap_or("test").to_owned();
+    let name = test_name();
     report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
+}
+
+/// The path of the running test, after which Rust's test harness names its thread.
+pub(crate) fn test_name() -> String {
+    std::thread::current().name().unwrap_or("test").to_owned()
 }
 
 /// Whether to run tests in `mode`. `JANUS_TEST_MODE` restricts them to one mode, for debugging.

@@ -28,7 +28,7 @@ use client::Bootstrap;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::cluster::{Mode, binaries, is_wanted, janus};
+use crate::cluster::{Mode, binaries, is_wanted, janus, test_name};
 use crate::{Program, eventually, logs, report};
 
 /// The environment variable that passes the test's directory to the process inside the namespaces.
@@ -70,26 +70,25 @@ shift 2
 exec chroot "$root" "$@"
 "#;
 
-/// Runs a test on three machines in each mode, as PID 1 of new namespaces. Requires root. `name` is
-/// the test's path in its binary.
-pub fn with_machines(name: &str, test: impl FnOnce(&Machines)) {
-    run_in_modes(name, &Mode::ALL, Setup::Deployed, test);
+/// Runs a test on three machines in each mode, as PID 1 of new namespaces. Requires root.
+pub fn with_machines(test: impl FnOnce(&Machines)) {
+    run_in_modes(&Mode::ALL, Setup::Deployed, test);
 }
 
 /// Like [`with_machines`], with TLS, SCRAM and ACLs. It starts in ZooKeeper mode, so that the
 /// cluster can switch both ways.
-pub fn with_secured_machines(name: &str, test: impl FnOnce(&Machines)) {
-    run_in_modes(name, &[Mode::ZooKeeper], Setup::Secured, test);
+pub fn with_secured_machines(test: impl FnOnce(&Machines)) {
+    run_in_modes(&[Mode::ZooKeeper], Setup::Secured, test);
 }
 
 /// Like [`with_secured_machines`], starting in `mode`.
-pub fn with_secured_machines_in(mode: Mode, name: &str, test: impl FnOnce(&Machines)) {
-    run_in_modes(name, &[mode], Setup::Secured, test);
+pub fn with_secured_machines_in(mode: Mode, test: impl FnOnce(&Machines)) {
+    run_in_modes(&[mode], Setup::Secured, test);
 }
 
 /// Three machines with the programs installed, but without configuration or servers.
-pub fn with_bare_machines(name: &str, test: impl FnOnce(&Machines)) {
-    run_in_modes(name, &[Mode::Raft], Setup::Bare, test);
+pub fn with_bare_machines(test: impl FnOnce(&Machines)) {
+    run_in_modes(&[Mode::Raft], Setup::Bare, test);
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -99,7 +98,8 @@ enum Setup {
     Secured,
 }
 
-fn run_in_modes(name: &str, modes: &[Mode], setup: Setup, test: impl FnOnce(&Machines)) {
+fn run_in_modes(modes: &[Mode], setup: Setup, test: impl FnOnce(&Machines)) {
+    let name = test_name();
     if let Some(folder) = std::env::var_os(INSIDE) {
         let mode = Mode::ALL.into_iter().find(is_wanted).expect("one mode is wanted");
         let begin = Instant::now();
@@ -114,7 +114,7 @@ fn run_in_modes(name: &str, modes: &[Mode], setup: Setup, test: impl FnOnce(&Mac
         "{name} makes network namespaces, bridges and mounts: run it as root, on a kernel with \
          overlayfs, where iproute2 and util-linux are installed"
     );
-    modes.iter().copied().filter(is_wanted).for_each(|mode| run_inside(name, mode));
+    modes.iter().copied().filter(is_wanted).for_each(|mode| run_inside(&name, mode));
 }
 
 /// Reruns the test in new namespaces. That process is killed when this thread exits, which also

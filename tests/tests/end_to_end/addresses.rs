@@ -173,8 +173,7 @@ impl Site<'_> {
 #[test]
 #[ignore = "takes two minutes"]
 fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
-    let name = "addresses::soak_three_machines_change_all_addresses_and_switch_both_ways";
-    with_bare_machines(name, |machines| {
+    with_bare_machines(|machines| {
         let mut written = String::new();
         let mut write_and_read = |site: &Site<'_>, line: &str| {
             site.janus("produce orders").input(line).success();

@@ -24,7 +24,7 @@ const ENSEMBLE_LEADER: &str = "the ensemble leader's machine";
 #[test]
 #[ignore = "make soak"]
 fn soak_a_machine_that_is_cut_off_is_replaced_and_comes_back() {
-    with_machines("machines::a_machine_that_is_cut_off_is_replaced_and_comes_back", |machines| {
+    with_machines(|machines| {
         assert_systemd_accepts_the_units(machines);
         machines.wait_until_in_sync();
         let options = LoadOptions::new(&machines.bootstrap, "orders");
@@ -55,9 +55,7 @@ fn soak_a_machine_that_is_cut_off_is_replaced_and_comes_back() {
 #[test]
 #[ignore = "make soak"]
 fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
-    let name =
-        "machines::brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write";
-    with_machines(name, |machines| {
+    with_machines(|machines| {
         machines.wait_until_in_sync();
         let options = LoadOptions::new(&machines.bootstrap, "orders");
         let report_of_load = run(options, |load| {
@@ -106,8 +104,7 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
 #[test]
 #[ignore = "takes two minutes"]
 fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
-    let name = "machines::soak_a_secured_deployment_is_rolled_switched_and_resized_under_load";
-    with_secured_machines(name, |machines| {
+    with_secured_machines(|machines| {
         let janus = |words: &str| machines.janus(words).success();
         janus("status --wait");
         let report_of_load = run(LoadOptions::new(&machines.bootstrap, "orders"), |load| {

@@ -23,8 +23,7 @@ fn wait_for_problem(machines: &Machines, text: &str) {
 
 #[test]
 fn settings_and_a_disk_are_installed_without_losing_edits() {
-    let name = "machines::changes::settings_and_a_disk_are_installed_without_losing_edits";
-    with_secured_machines_in(Mode::Raft, name, |machines| {
+    with_secured_machines_in(Mode::Raft, |machines| {
         machines.wait_for_status("nothing is wrong or left out", |status| {
             ["problems", "unchecked", "uncompared"].iter().all(|it| status[it] == json!([]))
         });
@@ -77,8 +76,7 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
 #[test]
 #[ignore = "make soak"]
 fn soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed() {
-    let name = "machines::changes::soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed";
-    with_secured_machines_in(Mode::Raft, name, |machines| {
+    with_secured_machines_in(Mode::Raft, |machines| {
         let janus = |words: &str| machines.janus(words).success();
         janus("status --wait");
         janus("topics create orders");

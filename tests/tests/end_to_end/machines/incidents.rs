@@ -172,20 +172,19 @@ impl<'a> Operator<'a> {
     }
 }
 
-fn with_operator(mode: Mode, name: &str, test: impl FnOnce(&Operator<'_>)) {
-    let name = format!("machines::incidents::{name}");
-    with_secured_machines_in(mode, &name, |machines| test(&Operator::new(machines)));
+fn with_operator(mode: Mode, test: impl FnOnce(&Operator<'_>)) {
+    with_secured_machines_in(mode, |machines| test(&Operator::new(machines)));
 }
 
 #[test]
 fn lost_store_with_restarted_brokers() {
-    with_operator(Mode::Raft, "lost_store_with_restarted_brokers", lose_store);
+    with_operator(Mode::Raft, lose_store);
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_lost_ensemble_with_restarted_brokers() {
-    with_operator(Mode::ZooKeeper, "soak_lost_ensemble_with_restarted_brokers", lose_store);
+    with_operator(Mode::ZooKeeper, lose_store);
 }
 
 fn lose_store(operator: &Operator<'_>) {
@@ -211,23 +210,19 @@ fn lose_store(operator: &Operator<'_>) {
 #[test]
 #[ignore = "make soak"]
 fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
-    with_operator(
-        Mode::Raft,
-        "soak_lost_quorum_with_running_and_with_restarted_brokers",
-        |operator| {
-            operator.lose(&[2, 3], CONTROLLER);
-            operator.recover_quorum();
-            operator.lose(&[2, 3], CONTROLLER);
-            operator.restart_brokers("");
-            operator.recover_quorum();
-        },
-    );
+    with_operator(Mode::Raft, |operator| {
+        operator.lose(&[2, 3], CONTROLLER);
+        operator.recover_quorum();
+        operator.lose(&[2, 3], CONTROLLER);
+        operator.restart_brokers("");
+        operator.recover_quorum();
+    });
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_lost_disk_lost_password_and_lost_machines() {
-    with_operator(Mode::Raft, "soak_lost_disk_lost_password_and_lost_machines", |operator| {
+    with_operator(Mode::Raft, |operator| {
         operator.lose(&[2], BROKER);
         let mut lost_disk = steps(RECOVERY, "Lost disk");
         // Skip steps 3 to 5 of the "Lost disk" runbook: they are needed only if the disk held a
@@ -251,7 +246,7 @@ fn soak_lost_disk_lost_password_and_lost_machines() {
 #[test]
 #[ignore = "make soak"]
 fn soak_lost_store_without_a_copy() {
-    with_operator(Mode::Raft, "soak_lost_store_without_a_copy", |operator| {
+    with_operator(Mode::Raft, |operator| {
         operator.lose(ALL, CONTROLLER);
         operator.restart_brokers(
             "find /var/lib/janus /disk1 -name 'janus-metadata-checkpoint*' -delete",
