@@ -49,13 +49,20 @@ impl State {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
     }
 
-    /// Applies one more log entry to this state.
-    pub(crate) fn replay(&mut self, entry: Entry) -> io::Result<()> {
-        if let EntryPayload::Normal(batch) = &entry.payload {
-            self.apply(entry.log_id, batch.epoch, &records_of(entry.log_id, batch)?);
-        }
-        self.applied = Some(entry.log_id);
-        Ok(())
+    /// Applies the next entry of the raft log to this state.
+    pub(crate) fn replay(&mut self, Entry { log_id, payload }: Entry) -> io::Result<Applied> {
+        let outcome = match payload {
+            EntryPayload::Blank => Applied::Done,
+            EntryPayload::Membership(membership) => {
+                self.membership = Membership::new(Some(log_id), membership);
+                Applied::Done
+            }
+            EntryPayload::Normal(batch) => {
+                self.apply(log_id, batch.epoch, &records_of(log_id, &batch)?)
+            }
+        };
+        self.applied = Some(log_id);
+        Ok(outcome)
     }
 
     /// Applies one committed batch of metadata records, or rejects it if its controller epoch is
@@ -123,26 +130,13 @@ impl SharedState {
         recent.push_back((offset, image));
     }
 
-    /// Applies an entry. Only the state machine calls this, so there are no concurrent changes.
-    fn apply(&self, Entry { log_id, payload }: Entry) -> io::Result<Applied> {
-        match payload {
-            EntryPayload::Blank => self.lock().applied = Some(log_id),
-            EntryPayload::Membership(membership) => {
-                let mut state = self.lock();
-                state.membership = Membership::new(Some(log_id), membership);
-                state.applied = Some(log_id);
-            }
-            EntryPayload::Normal(batch) => return self.apply_batch(log_id, &batch),
-        }
-        Ok(Applied::Done)
-    }
-
-    fn apply_batch(&self, log_id: LogId, batch: &Batch) -> io::Result<Applied> {
-        let records = records_of(log_id, batch)?;
+    /// Applies a committed raft log entry. Only [`StateMachine`] calls this, one entry at a time,
+    /// so there are no concurrent changes.
+    fn apply(&self, entry: Entry) -> io::Result<Applied> {
+        let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
         let mut next = self.lock().clone();
-        let outcome = next.apply(log_id, batch.epoch, &records);
-        next.applied = Some(log_id);
-        if outcome == Applied::Done {
+        let outcome = next.replay(entry)?;
+        if is_batch && outcome == Applied::Done {
             self.remember(next.offset, next.image.clone());
         }
         self.replace(next);

@@ -232,7 +232,7 @@ impl RaftStore {
             if entries.is_empty() {
                 return Ok((Position { epoch: state.epoch, offset: state.offset }, state.image));
             }
-            entries.into_iter().try_for_each(|entry| state.replay(entry))?;
+            entries.into_iter().try_for_each(|entry| state.replay(entry).map(drop))?;
         }
     }
 
