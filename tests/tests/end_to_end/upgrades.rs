@@ -55,15 +55,20 @@ fn assert_security_and_transactions(cluster: &Cluster) {
     assert_eq!(cluster.json("groups describe audit")["offsets"][0]["committed"], 1);
 }
 
+/// The fixture has a metadata export that the old release wrote. `janus metadata diff` parses it
+/// and verifies its hash, even if it is compared with itself.
+fn assert_export_is_readable(cluster: &Cluster) {
+    let export = cluster.data().join("export.json");
+    cluster.janus("metadata diff").argument(&export).argument(&export).success();
+}
+
 #[test]
 fn a_switched_cluster_of_release_0_2_0_starts_whole_and_is_finalized() {
     with_old_cluster("777b8f5", |cluster| {
         assert_whole(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 3);
         assert_security_and_transactions(cluster);
-        // Diff the old release's metadata export with itself, because reading it verifies its hash.
-        let export = cluster.data().join("export.json");
-        cluster.janus("metadata diff").argument(&export).argument(&export).success();
+        assert_export_is_readable(cluster);
 
         cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
         assert_eq!(cluster.json("features finalize")["result"], "finalized");
@@ -118,9 +123,7 @@ fn a_switched_cluster_at_level_4_starts_whole() {
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 4);
         assert_security_and_transactions(cluster);
         assert_compacted_topics(cluster);
-        // Diff the old release's metadata export with itself, because reading it verifies its hash.
-        let export = cluster.data().join("export.json");
-        cluster.janus("metadata diff").argument(&export).argument(&export).success();
+        assert_export_is_readable(cluster);
     });
 }
 
@@ -144,9 +147,7 @@ fn a_switched_cluster_at_level_2_starts_whole() {
 fn a_switched_cluster_at_level_1_starts_whole_and_is_finalized() {
     with_old_cluster("a5ebc50", |cluster| {
         assert_whole(cluster);
-        // Diff the old release's metadata export with itself, because reading it verifies its hash.
-        let export = cluster.data().join("export.json");
-        cluster.janus("metadata diff").argument(&export).argument(&export).success();
+        assert_export_is_readable(cluster);
         let status = cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
         assert_eq!(status["features"]["finalized"], json!({"janus.version": 1}));
