@@ -1,4 +1,4 @@
-//! Sends a request to the broker that has a role: the controller, a coordinator or a leader.
+//! Routes a request to the controller, a group or transaction coordinator, or a partition leader.
 //!
 //! Any of these roles can move to another broker during a command. Every attempt therefore looks
 //! its broker up again, and [`Client::prepare_retry`] decides whether a failed one is repeated.

@@ -21,8 +21,8 @@ pub struct Search {
     /// Fail if a mutant is not detected within this many seeds.
     #[arg(long, default_value_t = 4000)]
     within: u64,
-    /// Save the history that detects each mutant in this directory, and skip the mutants that have
-    /// one there.
+    /// Write the scenario that detects each mutant (a deliberate bug) to DIR/MUTANT.txt. A mutant
+    /// whose file exists is skipped.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }

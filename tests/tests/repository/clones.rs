@@ -1,4 +1,4 @@
-//! Clones that share a build directory never get each other's code.
+//! Two git clones that share cargo's build directory must each get binaries of their own sources.
 
 use std::fs;
 use std::path::Path;

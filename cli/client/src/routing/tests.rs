@@ -34,7 +34,8 @@ struct Brokers {
     failover: Failover,
     /// The number of requests before the failover.
     after: usize,
-    /// Whether the topic to create already exists, and the group to delete does not.
+    /// Whether CreateTopics fails with TOPIC_ALREADY_EXISTS, and DeleteGroups with
+    /// GROUP_ID_NOT_FOUND, even on the right broker.
     is_futile: bool,
     requests: Mutex<usize>,
 }

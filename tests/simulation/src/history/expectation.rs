@@ -1,4 +1,5 @@
-//! What a saved history must show, other than that it passes.
+//! The expected result of a saved simulation scenario (a history): a known failure, the detection
+//! of a mutant (a deliberate bug), or the coverage of a fault family.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -17,7 +18,7 @@ pub enum Expectation {
     FailsUntil(String),
     /// The history passes, and fails the check `kind` once the mutant is enabled.
     Detects { mutant: String, kind: String },
-    /// The history passes, and one of the family's events happens.
+    /// The history passes, and its run covers at least one event of this fault family.
     Reaches(Family),
 }
 
