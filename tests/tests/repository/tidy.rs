@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
+
+use tests::manual::root;
+
+use crate::sources::{cargo, files, lines, names, nothing, sources};
 
 /// Test crates, which may depend on any crate.
 const MAY_USE_ALL: [&str; 4] = ["tests", "fuzz", "simulation", "mutant-servers"];
@@ -464,14 +467,6 @@ fn no_shipped_crate_lives_under_tests() {
     assert!(misplaced.is_empty(), "{misplaced:#?}");
 }
 
-fn cargo(words: &str) -> String {
-    let mut command = Command::new(env!("CARGO"));
-    let output =
-        command.args(words.split(' ')).arg("--offline").current_dir(root()).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
-}
-
 /// The workspace's packages and their dependencies, excluding dev-dependencies.
 fn packages() -> BTreeMap<String, Vec<String>> {
     let metadata = cargo("metadata --format-version=1 --no-deps");
@@ -564,69 +559,4 @@ fn first_names(import: &str) -> Vec<&str> {
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|it: char| !it.is_alphanumeric() && it != '_').filter(|word| !word.is_empty())
-}
-
-/// The root of the repository.
-fn root() -> &'static Path {
-    Path::new("..")
-}
-
-/// The relative path of every file in the repository, excluding build and run artifacts.
-fn files() -> impl Iterator<Item = String> {
-    fn walk(folder: PathBuf, found: &mut Vec<PathBuf>) {
-        for entry in std::fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            let name = path.file_name().unwrap().to_string_lossy();
-            match path.is_dir() {
-                true if name == "target" || name == "janus-data" || name == "__pycache__" => {}
-                true if name.starts_with('.') && name != ".cargo" => {}
-                true => walk(path, found),
-                // Skip `.git`, which is a file in a linked worktree.
-                false if name == ".git" => {}
-                false => found.push(path),
-            }
-        }
-    }
-    let mut found = Vec::new();
-    walk(root().to_owned(), &mut found);
-    found.sort();
-    let relative = |path: PathBuf| path.strip_prefix(root()).unwrap().display().to_string();
-    found.into_iter().map(relative)
-}
-
-/// The path and text of every Rust file below a directory.
-fn sources(below: &str) -> impl Iterator<Item = (String, String)> {
-    let below = below.to_owned();
-    let sources = files().filter(move |path| path.starts_with(&below) && path.ends_with(".rs"));
-    sources.map(|path| {
-        let text = std::fs::read_to_string(root().join(&path)).unwrap();
-        (path, text)
-    })
-}
-
-/// The location and text of every line of Rust code below a directory, excluding comments.
-fn lines(below: &str) -> impl Iterator<Item = (String, String)> {
-    sources(below).flat_map(|(path, text)| {
-        let lines: Vec<(String, String)> = text
-            .lines()
-            .enumerate()
-            .filter(|(_, line)| !line.trim_start().starts_with("//"))
-            .map(|(number, line)| (format!("{path}:{}", number + 1), line.to_owned()))
-            .collect();
-        lines
-    })
-}
-
-/// Whether a line contains a word, and not only as a part of a longer one.
-fn names(line: &str, word: &str) -> bool {
-    let part = |it: char| it.is_alphanumeric() || it == '_';
-    line.match_indices(word)
-        .any(|(at, _)| !line[..at].ends_with(part) && !line[at + word.len()..].starts_with(part))
-}
-
-/// Asserts that `found` is empty. The failure lists every violation of `rule`.
-fn nothing(rule: &str, found: impl Iterator<Item = (String, String)>) {
-    let found: Vec<String> =
-        found.map(|(place, line)| format!("{place}: {}", line.trim())).collect();
-    assert!(found.is_empty(), "{rule}:\n{}", found.join("\n"));
 }
