@@ -1,6 +1,6 @@
 //! Servers reject an invalid configuration at startup, and accept the one that `janus up` writes.
 //!
-//! `config/tests/config/mistakes.rs` covers the individual config errors. These tests cover the binaries.
+//! `common/config/tests/config/mistakes.rs` covers the individual config errors. These tests cover the binaries.
 
 use std::path::{Path, PathBuf};
 

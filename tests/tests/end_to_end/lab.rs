@@ -20,7 +20,7 @@ fn with_relaxed_limit(experiment: &str) -> String {
 fn a_leader_is_killed_in_both_modes_and_the_report_says_so() {
     let folder = tempfile::tempdir().unwrap();
     let (file, out) = (folder.path().join("leader-kill.toml"), folder.path().join("out"));
-    let experiment = fs::read_to_string("../cli/lab/experiments/leader-kill.toml").unwrap();
+    let experiment = fs::read_to_string("../tools/lab/experiments/leader-kill.toml").unwrap();
     // Disable automatic preferred leader election. It could move leadership back to the restarted
     // broker, and `check_replay` expects a different partition leader at the end.
     let settings = "\n[cluster.set]\n\"auto.leader.rebalance.enable\" = \"false\"\n";

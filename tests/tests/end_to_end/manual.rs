@@ -63,7 +63,7 @@ impl Drop for Home {
 fn the_commands_of_the_readme_work() {
     let home = Home::after_the_demo();
     // Remove the experiment's time limits, which a busy test machine could exceed.
-    let experiment = read("cli/lab/experiments/leader-kill.toml");
+    let experiment = read("tools/lab/experiments/leader-kill.toml");
     let (untimed, _) = experiment.split_once("[limits]").unwrap();
     fs::write(home.0.path().join("untimed.toml"), untimed).unwrap();
     let commands = code_blocks("README.md", "sh").concat();

@@ -155,11 +155,11 @@ const OWNED: [(&str, &str); 3] = [
 const CIRCLES: &[(&str, &str, &str, &str)] = &[
     ("broker/group-state", "request", "reply", "every request knows its refusal"),
     ("broker/log", "directory", "log", "the error of a log that does not open"),
-    ("cli", "arguments", "commands", "clap: the program's arguments are those of its commands"),
-    ("cli/bench", "load", "probe", "what is measured after a load belongs to its result"),
-    ("cli/cluster", "health", "status", "a status says how healthy it is, and is judged for that"),
-    ("config", "key", "keys", "a key is looked up in the table, whose rows are keys"),
-    ("config", "settings", "loader", "settings load themselves"),
+    ("tools/cli", "arguments", "commands", "clap: the program's arguments are those of its commands"),
+    ("tools/bench", "load", "probe", "what is measured after a load belongs to its result"),
+    ("tools/local-cluster", "health", "status", "a status says how healthy it is, and is judged for that"),
+    ("common/config", "key", "keys", "a key is looked up in the table, whose rows are keys"),
+    ("common/config", "settings", "loader", "settings load themselves"),
     (
         "controller/core",
         "term",
@@ -175,12 +175,12 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
 
 /// The source files that may call `rename`, each with its reason.
 const RENAMES: [(&str, &str); 6] = [
-    ("config/atomic-file/src/lib.rs", "replaces files for all other crates"),
+    ("common/atomic-file/src/lib.rs", "replaces files for all other crates"),
     ("broker/log/src/disk.rs", "the files of logs have their own rules for removal"),
     ("broker/src/control/checkpoint.rs", "keeps the checkpoint from before a recovery"),
-    ("config/src/kraft_directory.rs", "keeps the metadata log of an adopted cluster"),
+    ("common/config/src/kraft_directory.rs", "keeps the metadata log of an adopted cluster"),
     ("controller/src/stores.rs", "keeps the log of a previous quorum"),
-    ("telemetry/src/rotation.rs", "rotates log files"),
+    ("common/telemetry/src/rotation.rs", "rotates log files"),
 ];
 
 /// A longer source file should be split, unless it is generated.
@@ -331,7 +331,7 @@ fn files_are_replaced_only_through_atomic_file() {
         unused.retain(|file| *file != path);
         RENAMES.iter().all(|(file, _)| *file != path).then(|| (path, line.to_owned()))
     });
-    nothing("use config/atomic-file, or list the file in RENAMES", found);
+    nothing("use common/atomic-file, or list the file in RENAMES", found);
     assert!(unused.is_empty(), "these files rename nothing, take them off the list: {unused:?}");
 }
 
@@ -339,10 +339,10 @@ fn files_are_replaced_only_through_atomic_file() {
 fn only_the_locks_crate_handles_poisoning() {
     let calls = [".lock().expect(", ".read().expect(", ".write().expect(", "PoisonError"];
     let found = lines("").filter(|(place, line)| {
-        let is_exempt = place.starts_with("config/locks/") || place.contains("/tests/");
+        let is_exempt = place.starts_with("common/locks/") || place.contains("/tests/");
         !is_exempt && calls.iter().any(|call| line.contains(call))
     });
-    nothing("use config/locks", found);
+    nothing("use common/locks", found);
 }
 
 #[test]
@@ -405,7 +405,7 @@ fn hand_written_files_are_small() {
 fn only_test_programs_enable_mutants() {
     let calls = lines("").filter(|(place, line)| {
         let is_test = place.starts_with("tests/") || place.contains("/tests/");
-        !is_test && !place.starts_with("mutants/") && names(line, "enable_from_environment")
+        !is_test && !place.starts_with("common/mutants/") && names(line, "enable_from_environment")
     });
     nothing("a shipped program must not be able to enable a mutant", calls);
 }

@@ -8,17 +8,16 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use tests::manual::root;
 
 /// Inline code that starts with one of these is a path in the repository.
-const SOURCE_DIRECTORIES: [&str; 10] = [
+const SOURCE_DIRECTORIES: [&str; 9] = [
     "broker/",
-    "cli/",
-    "config/",
+    "common/",
     "controller/",
     "deploy/",
     "metadata/",
-    "mutants/",
     "proto/",
-    "telemetry/",
+    "startup/",
     "tests/",
+    "tools/",
 ];
 /// Paths in a controller's data directory that look like source paths.
 const DATA_PATHS: [&str; 2] = ["metadata/log/", "metadata/snapshot-N"];

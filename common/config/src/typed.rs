@@ -189,7 +189,7 @@ pub const fn find(name: &str) -> &'static Key {
         }
         sections = later_sections;
     }
-    panic!("no server key has this name; see config/src/keys");
+    panic!("no server key has this name; see common/config/src/keys");
 }
 
 /// Compares byte slices in a const context, where `==` is not available.

@@ -4,7 +4,7 @@
 //! `PROPTEST_CASES` runs more scripts. A failure is shrunk to a short script.
 
 #[allow(dead_code, reason = "shared with the tests of the crate metadata-zookeeper")]
-#[path = "../../../metadata/zookeeper/tests/ensemble/server.rs"]
+#[path = "../../tests/ensemble/server.rs"]
 mod server;
 
 use std::io::{Read, Write};

@@ -10,11 +10,16 @@ use serde_yaml_ng::Value;
 
 type Variables = BTreeMap<String, String>;
 
+/// A path relative to `deploy/docker`.
+fn docker_file(name: &str) -> PathBuf {
+    Path::new("../../deploy/docker").join(name)
+}
+
 /// The environment of each Janus service, after merging the compose `files`.
 fn services(files: &[&str]) -> BTreeMap<String, Variables> {
     let mut services: BTreeMap<String, Variables> = BTreeMap::new();
     for file in files {
-        let text = std::fs::read_to_string(file).unwrap();
+        let text = std::fs::read_to_string(docker_file(file)).unwrap();
         let document: Value = serde_yaml_ng::from_str(&text).unwrap();
         for (name, service) in document["services"].as_mapping().unwrap() {
             let name = name.as_str().unwrap();
@@ -72,7 +77,7 @@ fn start(mut variables: Variables) -> (Plan, Vec<Server>) {
         *path = secret.path().display().to_string();
     }
     let number = if variables.is_empty() { vec!["node.id=1".to_owned()] } else { Vec::new() };
-    let file = Path::new("server.properties");
+    let file = &docker_file("server.properties");
     let settings = Settings::load(file, &number, variables.clone().into_iter()).unwrap();
     let plan = plan(&settings, &facts(&variables));
     let read = plan.programs.iter().map(|program| {
@@ -195,7 +200,7 @@ fn a_controller_on_zookeeper_is_reached_at_its_container() {
         ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"),
         ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://192.168.1.5:9092"),
     ]);
-    let file = Path::new("server.properties");
+    let file = &docker_file("server.properties");
     let settings = Settings::load(file, &[], variables.clone().into_iter()).unwrap();
     let advertised = |is_here: fn(&str) -> bool| {
         let address = Some("172.18.0.3".to_owned());
@@ -257,6 +262,6 @@ fn the_image_and_the_chart_have_the_version_of_the_programs() {
         ("Dockerfile", format!("org.opencontainers.image.version={version} ")),
         ("../helm/Chart.yaml", format!("\nversion: {version}\nappVersion: \"{version}\"\n")),
     ] {
-        assert!(std::fs::read_to_string(file).unwrap().contains(&text), "{file} lacks {text}");
+        assert!(std::fs::read_to_string(docker_file(file)).unwrap().contains(&text), "{file} lacks {text}");
     }
 }

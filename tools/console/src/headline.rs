@@ -1,4 +1,4 @@
-//! Turns the health check's findings (`cli/cluster/src/health`) into the console's headlines, the
+//! Turns the health check's findings (`tools/local-cluster/src/health`) into the console's headlines, the
 //! most severe first.
 //!
 //! The console adds only the progress of a failover, which a single check cannot observe.
