@@ -54,7 +54,7 @@ NEXTEST_SOAK = JANUS_SOAK=1 $(NEXTEST) --profile soak
 # A nextest filter expression, for example: make e2e FILTER='test(kills::)'
 FILTER ?= all()
 # Without root, tests that mount file systems or create networks are reported as skipped.
-PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/^machines::|as_root_/))
+PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/::machines::|as_root_/))
 SELECTED = ($(FILTER)) & ($(PERMITTED))
 # Runs every stage, even if an earlier one fails.
 STAGES = $(MAKE) --no-print-directory --keep-going -j1
@@ -104,7 +104,7 @@ build-demo: tools
 # Runs the online shop on a cluster through two faults and two mode switches, and reports lost and duplicated records.
 # Without ZooKeeper it skips the switches. On a terminal, the shop and its console keep running until Ctrl-C.
 demo: build-demo ## Run an online shop through two faults and two mode switches
-	@tests/setup/packages default-jre-headless zookeeper || [ $(MODE) = raft ] || [ -n "$$ZOOKEEPER_HOME" ]
+	@deploy/setup/packages default-jre-headless zookeeper || [ $(MODE) = raft ] || [ -n "$$ZOOKEEPER_HOME" ]
 	@trap : INT; $(DEV)/janus demo --page --mode $(MODE); status=$$?; \
 	printf '\n%s\n    %s\n    %s\n' 'The programs are built. To start your own cluster (docs/quick-start.md), run:' \
 	    'export PATH="$(DEV):$$PATH"' 'janus up --detach'; exit $$status
@@ -123,7 +123,7 @@ check-histories: build-tests
 
 # The tools are downloaded while the tests compile.
 test: ## Run the crate tests, a history of each family and the main end-to-end tests, with the demo's build
-	@tests/setup/packages $(CLIENT_PACKAGES)
+	@deploy/setup/packages $(CLIENT_PACKAGES)
 	@$(MAKE) --no-print-directory --jobs tools-clients build-tests
 	@$(STAGES) main-histories main-tests
 
@@ -192,9 +192,9 @@ if-selected = tests=$$($(CARGO_NEXTEST) list $(DEV_FLAGS) --test end_to_end --ru
     --message-format oneline -E '$(1) & $(SELECTED)') && if [ -n "$$tests" ]; then $(2); fi
 
 soak-tests: build-test-programs build-tests tools-test
-	go -C tests/go/secure-client mod download
+	go -C tests/clients/go/secure-client mod download
 	go -C docs/examples/go mod download
-	go -C tests/applications/go mod download
+	go -C tests/clients/applications/go mod download
 	$(call if-selected,test(rolling_upgrade::soak_),tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR))
 	$(call if-selected,test(lower_level::),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
@@ -219,7 +219,7 @@ switches: build-test-programs tools-test
 mutants: build-test-programs tools-test ## Check that the tests find each deliberate bug
 	$(SIMULATION) mutants
 	$(BUILD_TESTING) -p mutant-servers --features mutant-servers/servers --bin 'mutant-*'
-	$(NEXTEST_SOAK) --run-ignored only -E 'test(lab::a_cluster_that_is_wrong) | test(soak_each_mutant)'
+	$(NEXTEST_SOAK) --run-ignored only -E 'test(lab::experiments::a_cluster_that_is_wrong) | test(soak_each_mutant)'
 
 mistakes: mutants
 
@@ -233,25 +233,25 @@ fuzz: tools ## Fuzz each parser for FUZZ_SECONDS
 
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.
 scale: build ## Measure up to 100,000 partitions
-	@tests/setup/packages default-jre-headless zookeeper
+	@deploy/setup/packages default-jre-headless zookeeper
 	$(CARGO_TARGET_DIR)/release/janus bench scale --out docs/benchmarks/scale.md
 
 # Builds the image of deploy/docker and runs it in real containers, in both modes; as root. The stage that
 # compiles takes the test programs; COMPILE=1 has it compile, which takes ten minutes and more.
 containers: build-test-programs ## Test the container image and Testcontainers on Podman (root, Go)
-	@tests/setup/packages $(CONTAINER_PACKAGES)
+	@deploy/setup/packages $(CONTAINER_PACKAGES)
 	@tests/setup/images
 	@tests/setup/testcontainers $(TESTCONTAINERS_HOME)
 	tests/setup/janus-image $(if $(COMPILE),,$(TESTING))
-	$(DEV_CFLAGS) cargo test $(DEV_FLAGS) --features tests/containers --test containers -- --test-threads=1
+	$(DEV_CFLAGS) cargo test $(DEV_FLAGS) --features tests/platforms/containers --test containers -- --test-threads=1
 
 # Operates the Helm chart on a one-node Kubernetes in private namespaces, in both modes; as root, with micromamba.
 KUBERNETES_HOME ?= $(HOME)/.cache/janus/kubernetes
 kubernetes: build-test-programs ## Test the Helm chart (root, micromamba)
-	@tests/setup/packages debootstrap iproute2 nftables openssl procps python3-venv
+	@deploy/setup/packages debootstrap iproute2 nftables openssl procps python3-venv
 	@tests/setup/python $(PYTHON_HOME)
 	tests/setup/kubernetes $(KUBERNETES_HOME)
-	tests/kubernetes/node $(KUBERNETES_HOME) $(PYTHON_HOME)/bin/python -u tests/kubernetes/chart.py \
+	tests/platforms/kubernetes/node $(KUBERNETES_HOME) $(PYTHON_HOME)/bin/python -u tests/platforms/kubernetes/chart.py \
 	    $(KUBERNETES_HOME) $(TESTING) $(FLAGS)
 
 # How long clients wait when something breaks: 20 faults of each kind, in each mode.
@@ -279,7 +279,7 @@ STREAMS = tests/compatibility/processors.py streams '$(STREAMS_LIBS)/*' $(RESULT
 # The own test suites of librdkafka, franz-go, Sarama and kafka-go; as root. Resumes on the same commit.
 # MODE=kafka runs them against Apache Kafka.
 compatibility: build-test-programs tools-compatibility ## Run the test suites of four Kafka clients (root)
-	@tests/setup/packages libzstd-dev openssl rapidjson-dev
+	@deploy/setup/packages libzstd-dev openssl rapidjson-dev
 	tests/setup/client-suites $(SUITES_HOME)
 	$(ISOLATED_PYTHON) tests/compatibility/clients.py $(SUITES_HOME) $(RESULTS)/clients-$(JANUS_BUILD) --system $(MODE) $(FLAGS)
 
@@ -333,24 +333,24 @@ stream-processors: build-test-programs flink-job ## Run Flink and Kafka Streams 
 lint: lint-quick lint-clients lint-javascript lint-workflows ## Run all linters
 
 lint-workflows:
-	tests/setup/lint-workflows $(LINTERS_HOME)
+	tests/lint/lint-workflows $(LINTERS_HOME)
 
 # Other builds of Node.js include npm, and conflict with Debian's package of it.
 lint-javascript:
-	@command -v npm >/dev/null || tests/setup/packages nodejs npm
-	tests/setup/lint-sources javascript $(LINTERS_HOME)
+	@command -v npm >/dev/null || deploy/setup/packages nodejs npm
+	tests/lint/lint-sources javascript $(LINTERS_HOME)
 
 # The Go and Java programs.
 lint-clients: tools-java
-	tests/setup/lint-sources go
-	tests/setup/lint-sources java '$(KAFKA_CLIENTS_LIBS)/*:$(STREAMS_LIBS)/*:$(FLINK_BUILD)/libs/*'
+	tests/lint/lint-sources go
+	tests/lint/lint-sources java '$(KAFKA_CLIENTS_LIBS)/*:$(STREAMS_LIBS)/*:$(FLINK_BUILD)/libs/*'
 
 lint-quick: tools-check
 	cargo fmt --all -- --check
 	$(DEV_CFLAGS) cargo clippy $(DEV_FLAGS) --all-targets --features mutant-servers/servers,fuzz/fuzzer -- -D warnings
 	$(CARGO_DENY) check licenses bans sources
-	tests/setup/lint-scripts
-	tests/setup/lint-sources python $(LINTERS_HOME)
+	tests/lint/lint-scripts
+	tests/lint/lint-sources python $(LINTERS_HOME)
 
 audit: tools-check ## Check the dependencies for security advisories (network)
 	$(CARGO_DENY) check advisories
@@ -367,7 +367,7 @@ HOST_ARCHITECTURE = $(shell dpkg --print-architecture)
 ARCHITECTURES ?= $(sort $(HOST_ARCHITECTURE) arm64)
 PROGRAMS = $(CARGO_TARGET_DIR)/programs
 package: tools ## Build tarballs and Debian packages for ARCHITECTURES in PACKAGES
-	@tests/setup/packages binutils dpkg
+	@deploy/setup/packages binutils dpkg
 	for architecture in $(sort $(HOST_ARCHITECTURE) $(ARCHITECTURES)); do \
 	    deploy/packages/compile $$architecture $(PROGRAMS)/$$architecture && \
 	    deploy/packages/build $$architecture $(PROGRAMS)/$$architecture $(PROGRAMS)/$(HOST_ARCHITECTURE)/janus \
@@ -378,19 +378,19 @@ package: tools ## Build tarballs and Debian packages for ARCHITECTURES in PACKAG
 SUITES ?= bookworm trixie
 VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 package-test: package ## Try them on Debian 12 and 13, and arm64 under QEMU (root)
-	@tests/setup/packages debootstrap iproute2
+	@deploy/setup/packages debootstrap iproute2
 	for suite in $(SUITES); do \
-	    tests/setup/try-packages $$suite $(PACKAGES)/janus-$(VERSION)-linux-$(shell uname -m).tar.gz \
+	    tests/platforms/debian/try-packages $$suite $(PACKAGES)/janus-$(VERSION)-linux-$(shell uname -m).tar.gz \
 	        $(PACKAGES)/janus-streaming_$(VERSION)_$(HOST_ARCHITECTURE).deb || exit 1; \
 	done
-	$(if $(filter-out $(HOST_ARCHITECTURE),$(ARCHITECTURES)),tests/setup/try-arm64 $(PACKAGES)/janus-$(VERSION)-linux-aarch64.tar.gz)
+	$(if $(filter-out $(HOST_ARCHITECTURE),$(ARCHITECTURES)),tests/platforms/debian/try-arm64 $(PACKAGES)/janus-$(VERSION)-linux-aarch64.tar.gz)
 
 # `bundled` compiles RocksDB, which takes longer than the other two together.
 WAYS ?= demo install bundled
 source-test: ## Build from source in a clean Debian 13 root (root)
-	@tests/setup/packages debootstrap git iproute2
+	@deploy/setup/packages debootstrap git iproute2
 	$(MAKE) package ARCHITECTURES=$(HOST_ARCHITECTURE)
-	tests/setup/try-source $(lastword $(SUITES)) $(PACKAGES)/janus-$(VERSION)-linux-$(shell uname -m).tar.gz $(WAYS)
+	tests/platforms/debian/try-source $(lastword $(SUITES)) $(PACKAGES)/janus-$(VERSION)-linux-$(shell uname -m).tar.gz $(WAYS)
 
 # The programs contain these libraries, so a release first upgrades them.
 LINKED_PACKAGES = libbz2-dev liblz4-dev librocksdb-dev libsnappy-dev libssl-dev libstdc++-12-dev libzstd-dev zlib1g-dev
@@ -421,38 +421,38 @@ install: build ## Install the fully optimized programs in PREFIX
 	install -m 644 $(CARGO_TARGET_DIR)/release/libdisk_faults.so $(PREFIX)/lib
 
 own-build:
-	@tests/setup/clone
+	@deploy/setup/clone
 
 tools: own-build
-	@tests/setup/packages $(BUILD_PACKAGES)
-	@tests/setup/rust
+	@deploy/setup/packages $(BUILD_PACKAGES)
+	@deploy/setup/rust
 
 tools-nextest: tools
-	@tests/setup/packages python3-venv
+	@deploy/setup/packages python3-venv
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-nextest 0.9.132
 
 tools-check: tools-nextest
-	@tests/setup/packages python3-venv shellcheck
+	@deploy/setup/packages python3-venv shellcheck
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-deny 0.19.0
 
 tools-java:
-	@tests/setup/packages maven default-jdk-headless
+	@deploy/setup/packages maven default-jdk-headless
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
 	@tests/setup/jars deploy/flink/pom.xml $(FLINK_BUILD)/libs
 	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
 
 tools-compatibility: tools-java
-	@tests/setup/packages iproute2 kcat python3 zookeeper
+	@deploy/setup/packages iproute2 kcat python3 zookeeper
 
 # All that `make test` needs. Kafka 3.9 has a ZooKeeper with TLS.
 tools-clients: tools-nextest
-	@tests/setup/packages $(CLIENT_PACKAGES)
+	@deploy/setup/packages $(CLIENT_PACKAGES)
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
 	@tests/setup/kafka 3.9.1 $(KAFKA_ZOOKEEPER_HOME)
 	@tests/setup/python $(PYTHON_HOME)
 
 tools-test: tools-clients
-	@tests/setup/packages $(TEST_PACKAGES)
+	@deploy/setup/packages $(TEST_PACKAGES)
 
 tools-bench: tools-test
 	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)

@@ -1,4 +1,4 @@
-// CommonJS, so that NODE_PATH finds the packages that tests/setup/lint-sources installs outside the clone.
+// CommonJS, so that NODE_PATH finds the packages that tests/lint/lint-sources installs outside the clone.
 const js = require('@eslint/js');
 const globals = require('globals');
 

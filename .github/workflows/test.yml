@@ -31,6 +31,6 @@ jobs:
           path: |
             ~/.cache/janus/*
             !~/.cache/janus/ci
-          key: test-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'tests/setup/*') }}
+          key: test-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', '*/setup/*') }}
           restore-keys: test-
       - run: make ci

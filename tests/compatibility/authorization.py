@@ -13,7 +13,7 @@ from servers import SYSTEMS, cluster, empty_directory, location, require_private
 
 ADDRESS = "127.0.0.1:9092"
 BROKER = {"listeners": f"PLAINTEXT://{ADDRESS},SASL_PLAINTEXT://127.0.0.1:9093"}
-DIFFERENCES = "tests/differential/authorization-differences.txt"
+DIFFERENCES = "tests/compatibility/differential/authorization-differences.txt"
 PROPERTIES = differential.PROPERTIES | {
     "auto.create.topics.enable": "true",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -49,7 +49,7 @@ def execute(program: Path, out: Path, system: str, allow_everyone: str, requests
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("program", type=Path, help="the executable built from tests/differential")
+    parser.add_argument("program", type=Path, help="the executable built from tests/compatibility/differential")
     parser.add_argument("out", type=Path, help="directory for the transcripts and the servers' logs")
     parser.add_argument("--requests", default="5000")
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=["kafka", "raft", "zookeeper"])

@@ -24,7 +24,7 @@ PLANTED_REPORT = "OffsetCommit.Topics.Partitions.ErrorCode: OFFSET_METADATA_TOO_
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("program", type=Path, help="the executable built from tests/differential")
+    parser.add_argument("program", type=Path, help="the executable built from tests/compatibility/differential")
     parser.add_argument("out", type=Path, help="directory for the transcript and the servers' logs")
     parser.add_argument("--seed", default="1", help="seed of the first episode")
     parser.add_argument("--requests", default="20000")

@@ -262,6 +262,9 @@ fn the_image_and_the_chart_have_the_version_of_the_programs() {
         ("Dockerfile", format!("org.opencontainers.image.version={version} ")),
         ("../helm/Chart.yaml", format!("\nversion: {version}\nappVersion: \"{version}\"\n")),
     ] {
-        assert!(std::fs::read_to_string(docker_file(file)).unwrap().contains(&text), "{file} lacks {text}");
+        assert!(
+            std::fs::read_to_string(docker_file(file)).unwrap().contains(&text),
+            "{file} lacks {text}"
+        );
     }
 }

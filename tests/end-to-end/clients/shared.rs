@@ -1,0 +1,119 @@
+//! Tests that need no special settings and inject no fault share a cluster.
+
+use tests::{Mode, cases, with_any_cluster, with_cluster, with_cluster_in};
+
+use crate::clients::groups;
+use crate::clients::kafka_tools;
+use crate::clients::libraries;
+use crate::protocol::batches;
+use crate::protocol::response_fields;
+use crate::tools::command_line;
+use crate::tools::console;
+
+#[test]
+fn client_libraries() {
+    with_cluster(&[], |cluster| {
+        cluster.run_cases(cases![
+            libraries::kcat_produces_consumes_lists_queries_and_joins_a_group,
+            libraries::a_topic_is_made_by_its_first_record,
+            libraries::confluent_kafka_administers,
+            libraries::partitions_move_between_cooperative_members_one_by_one,
+            libraries::kafka_python_administers_produces_and_consumes,
+            libraries::the_python_example_prints_what_the_manual_shows,
+            groups::a_static_member_comes_back_without_a_rebalance,
+        ]);
+    });
+}
+
+#[test]
+fn commands_and_responses() {
+    with_cluster(&[], |cluster| {
+        cluster.run_cases(cases![
+            command_line::topics_records_groups_and_configuration_go_the_whole_way,
+            command_line::what_cannot_be_done_says_what_where_and_what_to_do,
+            command_line::records_that_cannot_be_written_are_not_committed,
+            kafka_tools::the_cluster_the_quorum_and_the_versions_are_described,
+            batches::invalid_batches_are_rejected,
+            batches::a_rejected_first_batch_is_not_overtaken,
+            response_fields::answers_are_those_of_kafka,
+        ]);
+    });
+}
+
+#[test]
+fn records_in_the_console() {
+    with_cluster(&[], |cluster| {
+        cluster.run_cases(cases![console::a_record_is_found_and_what_it_holds_is_text]);
+    });
+}
+
+// The cases that use Java tools are split across several tests. Each starts JVMs in sequence, which
+// takes minutes on a busy machine, so more than two in one test would approach its time limit.
+
+#[test]
+fn java_topics_tool() {
+    with_any_cluster(&[], |cluster| {
+        cluster.run_cases(cases![kafka_tools::kafka_topics_creates_describes_alters_and_deletes]);
+    });
+}
+
+#[test]
+fn java_operator_tools() {
+    with_any_cluster(&[], |cluster| {
+        cluster.run_cases(cases![
+            kafka_tools::kafka_features_sees_fixed_levels,
+            kafka_tools::kafka_configs_changes_log_levels,
+            kafka_tools::bootstrap_controller_is_rejected_with_a_reason
+        ]);
+    });
+}
+
+#[test]
+fn java_offsets_tools() {
+    with_any_cluster(&[], |cluster| {
+        cluster.run_cases(cases![
+            kafka_tools::offsets_are_found_and_records_deleted,
+            libraries::the_java_example_prints_what_the_manual_shows
+        ]);
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_java_configs_tool() {
+    with_any_cluster(&[], |cluster| {
+        cluster.run_cases(cases![
+            kafka_tools::kafka_configs_changes_topics_and_brokers_while_they_run
+        ]);
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_java_console_clients() {
+    with_any_cluster(&[], |cluster| {
+        cluster.run_cases(cases![
+            kafka_tools::console_clients_and_kafka_consumer_groups_share_a_group
+        ]);
+    });
+}
+
+#[test]
+fn java_load_generators() {
+    with_any_cluster(&[], |cluster| {
+        cluster.run_cases(cases![
+            kafka_tools::load_generators_run_and_log_directories_are_described,
+            libraries::every_client_reads_what_every_client_compressed
+        ]);
+    });
+}
+
+#[test]
+fn views_in_raft_mode() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
+        cluster.run_cases(cases![
+            console::foreign_pages_and_uninvited_changes_are_refused,
+            console::top_says_the_same_in_a_terminal,
+        ]);
+    });
+}

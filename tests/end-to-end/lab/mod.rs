@@ -1,0 +1,7 @@
+//! `janus lab`.
+
+mod applications;
+mod evidence;
+mod experiments;
+mod replay;
+mod topologies;

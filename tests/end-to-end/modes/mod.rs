@@ -1,0 +1,9 @@
+//! The metadata stores: switching between them, changing them, and recovering them.
+
+mod exports;
+mod recovery;
+pub(crate) mod store_identity;
+mod switch_targets;
+mod switches;
+mod voters;
+mod znodes;

@@ -1,0 +1,204 @@
+//! Tests a recovery after the metadata store and its disks are lost under load. The lost disks
+//! unexpectedly come back after the recovery.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use tests::{
+    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, report, with_cluster, with_cluster_in,
+};
+
+use crate::support::load::{assert_nothing_broken, under_load, wait_until_it_flows};
+
+/// The servers that hold the metadata, except for one surviving controller.
+fn victims(cluster: &Cluster) -> Vec<String> {
+    let (kind, ids) = match cluster.mode {
+        Mode::Raft => ("controller", 102..=103),
+        Mode::ZooKeeper => ("zookeeper", 1..=3),
+    };
+    ids.map(|id| format!("{kind} {id}")).collect()
+}
+
+/// Renames each server's directory `from` to `to`, to simulate losing a disk or getting it back.
+fn move_disks(cluster: &Cluster, servers: &[String], from: &str, to: &str) {
+    for server in servers {
+        let folder = cluster.data().join(server.replace(' ', "-"));
+        fs::rename(folder.join(from), folder.join(to)).unwrap();
+    }
+}
+
+fn topics(cluster: &Cluster) -> Vec<String> {
+    let topics = cluster.json("topics list");
+    let names = topics.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned());
+    names.filter(|name| !name.starts_with("__")).collect()
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns() {
+    with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
+        cluster.create_topic("before", 3, &["retention.ms=86400000"]);
+        let command = match cluster.mode {
+            Mode::Raft => "quorum recover --yes",
+            Mode::ZooKeeper => "mode recover --yes",
+        };
+        let refused = cluster.janus(command).run().failure(1);
+        assert!(refused.contains("nothing is lost"), "{refused}");
+
+        let victims = victims(cluster);
+        let load = under_load(cluster, |load| {
+            let known = cluster.status();
+            load.mark_fault("the store is lost");
+            for server in &victims {
+                cluster.json(&format!("kill {server}"));
+            }
+            move_disks(cluster, &victims, "data", "lost");
+            let recovered = cluster.json(command);
+            report(format!("  {recovered}"));
+            assert_eq!(
+                (&recovered["result"], &recovered["mode"]),
+                (&json!("recovered"), &json!("raft"))
+            );
+            assert_eq!(recovered["generation"], 3);
+            for count in ["topics", "partitions"] {
+                assert_eq!(recovered[count], known[count], "{count}: {known}");
+            }
+            let from = recovered["from"].as_str().unwrap();
+            assert!(
+                from.starts_with("broker"),
+                "brokers know everything that was answered: {from}"
+            );
+            wait_until_it_flows(load);
+            cluster.create_topic("after", 3, &[]);
+            cluster.wait_for_status("all partitions are led", |status| status["offline"] == 0);
+
+            load.mark_fault("the lost servers return");
+            move_disks(cluster, &victims, "lost", "data");
+            for server in &victims {
+                cluster.json(&format!("start --no-wait {server}"));
+            }
+            if cluster.mode == Mode::Raft {
+                cluster.wait_for_status("they stand by", |status| {
+                    let controllers = status["controllers"].as_array().unwrap().iter();
+                    controllers.filter(|it| it["role"] == "observer").count() == 2
+                });
+                eventually("they follow the new quorum", || {
+                    let mode = cluster.json("mode status");
+                    let mut controllers = mode["controllers"].as_array()?.iter();
+                    controllers.all(|controller| controller["generation"] == 3).then_some(())
+                });
+            }
+            cluster.create_topic("later", 3, &[]);
+            let mode = cluster.json("mode status");
+            assert_eq!((&mode["mode"], &mode["generation"]), (&json!("raft"), &json!(3)), "{mode}");
+            wait_until_it_flows(load);
+        });
+        assert_nothing_broken(&load);
+        assert_eq!(topics(cluster), ["after", "before", "later", "orders"]);
+        let before = cluster.json("topics describe before");
+        assert!(before.to_string().contains("86400000"), "{before}");
+
+        if cluster.mode == Mode::Raft {
+            for id in [102, 103] {
+                let status = cluster.status();
+                let controllers = status["controllers"].as_array().unwrap().iter();
+                let found: Vec<&Value> = controllers.filter(|it| it["id"] == id).collect();
+                let endpoint = found[0]["endpoint"].as_str().unwrap();
+                cluster.json(&format!("quorum add {id}@{endpoint}"));
+            }
+            cluster.kill("controller active");
+            cluster.create_topic("last", 3, &[]);
+        } else {
+            // Check that the cluster can switch back to the ZooKeeper ensemble that was lost and
+            // returned.
+            cluster.json("mode switch --to zookeeper");
+            cluster.create_topic("last", 3, &[]);
+        }
+    });
+}
+
+/// ZooKeeper can restart empty, for example if its volumes are not persistent. Controllers must not
+/// treat that as a new cluster, because continuing with empty metadata would delete every log.
+#[test]
+#[ignore = "make soak"]
+fn soak_an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
+    with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
+        cluster.expect_error("metadata store rejected");
+        cluster.expect_error("has lost the metadata");
+        cluster.create_topic("orders", 1, &[]);
+        cluster.kcat("-P -t orders -X acks=all").input("a record\n").success();
+        let ensemble = victims(cluster);
+        for server in &ensemble {
+            cluster.json(&format!("kill {server}"));
+        }
+        move_disks(cluster, &ensemble, "data", "lost");
+        for server in &ensemble {
+            let folder = cluster.data().join(server.replace(' ', "-"));
+            fs::create_dir(folder.join("data")).unwrap();
+            fs::copy(folder.join("lost/myid"), folder.join("data/myid")).unwrap();
+            cluster.json(&format!("start --no-wait {server}"));
+        }
+        eventually("every controller has noticed", || {
+            let logs = cluster.logs();
+            let noticed = |log: &&(String, String)| {
+                log.0.starts_with("controller") && log.1.contains("has lost the metadata")
+            };
+            (logs.iter().filter(noticed).count() == 3).then_some(())
+        });
+        cluster.json("mode recover --yes");
+        assert_eq!(topics(cluster), ["orders"]);
+        let read = cluster.kcat("-C -t orders -o beginning -e -q").success();
+        assert_eq!(read, "a record\n");
+    });
+}
+
+/// `janus mode recover` must refuse to run while the standbys are only waiting for a paused
+/// controller's ZooKeeper session to expire.
+#[test]
+fn a_controller_that_is_only_silent_is_not_taken_for_a_lost_store() {
+    with_cluster_in(
+        Mode::ZooKeeper,
+        &[SHORT_TIMEOUTS, "zookeeper.session.timeout.ms=30000"],
+        |cluster| {
+            let active = cluster.active_controller();
+            cluster.json(&format!("pause controller {active}"));
+            let refused = cluster.janus("mode recover --yes").run().failure(1);
+            assert!(refused.contains("nothing is lost"), "{refused}");
+            cluster.json(&format!("resume controller {active}"));
+            cluster.create_topic("orders", 1, &[]);
+        },
+    );
+}
+
+/// Recovers the raft quorum from the only surviving controller, whose metadata lacks a newer topic.
+#[test]
+fn topics_that_the_recovered_copy_does_not_know_are_set_aside() {
+    with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
+        cluster.create_topic("before", 1, &[]);
+        cluster.json("stop controller 101");
+        cluster.create_topic("newer", 1, &[]);
+        cluster.kcat("-P -t newer -X acks=all").input("a record\n").success();
+        let lost = ["controller 102", "controller 103"].map(str::to_owned);
+        for server in &lost {
+            cluster.json(&format!("kill {server}"));
+        }
+        move_disks(cluster, &lost, "data", "lost");
+        // Pause the brokers, so that the recovery cannot use their newer metadata.
+        for broker in 1..=3 {
+            cluster.json(&format!("pause broker {broker}"));
+        }
+        cluster.json("start --no-wait controller 101");
+        let recovered = cluster.json("quorum recover --yes");
+        assert_eq!(recovered["from"], "the store of controller 101", "{recovered}");
+        for broker in 1..=3 {
+            cluster.json(&format!("resume broker {broker}"));
+        }
+        eventually("it is set aside", || {
+            let entries = fs::read_dir(cluster.log_dir(1)).unwrap().flatten();
+            let names = entries.map(|entry| entry.file_name().into_string().unwrap());
+            names.into_iter().find(|it| it.starts_with("newer-0.") && it.ends_with("-stray"))
+        });
+        cluster.wait_until_in_sync();
+        assert_eq!(topics(cluster), ["before"]);
+    });
+}

@@ -1,0 +1,224 @@
+//! Tests that servers reject an empty, outdated or edited metadata store, and lose no record.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use tests::{
+    Cluster, Mode, Program, SHORT_TIMEOUTS, eventually, http, janus, with_cluster, with_cluster_in,
+};
+
+use crate::modes::znodes::zk_cli;
+
+const BROKERS: &[&str] = &["broker 1", "broker 2", "broker 3"];
+const CONTROLLERS: &[&str] = &["controller 101", "controller 102", "controller 103"];
+const REJECTED: &str = "metadata store rejected";
+/// Settings for a cluster at the latest feature level, and for one at the first.
+const LEVELS: [&[&str]; 2] = [&[], &["--feature janus.version=1"]];
+
+fn each(cluster: &Cluster, command: &str, servers: &[&str]) {
+    for server in servers {
+        cluster.json(&format!("{command} {server}"));
+    }
+}
+
+fn path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
+    cluster.data().join(server.replace(' ', "-")).join(name)
+}
+
+fn records() -> String {
+    (0..100).map(|number| format!("{number}\n")).collect()
+}
+
+fn fill(cluster: &Cluster, topic: &str) {
+    cluster.expect_error(REJECTED);
+    cluster.create_topic(topic, 1, &[]);
+    cluster.janus(&format!("produce {topic}")).input(records()).success();
+}
+
+fn assert_intact(cluster: &Cluster, topic: &str) {
+    cluster.wait_for_status("the cluster is healthy", |status| status["health"] == "healthy");
+    cluster.wait_until_in_sync();
+    assert_eq!(cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).success(), records());
+}
+
+fn replace_controller_disks(cluster: &Cluster) {
+    let id = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
+    for server in CONTROLLERS {
+        fs::remove_dir_all(path(cluster, server, "data")).unwrap();
+        let config = path(cluster, server, "server.properties");
+        janus(&format!("format --cluster-id {id} --config")).argument(config).success();
+    }
+}
+
+fn reports(status: &Value, kind: &str) -> bool {
+    let problem = status["problems"][0].as_str().unwrap_or_default();
+    status["health"] == "failing"
+        && problem.starts_with(&format!("{REJECTED} as {kind}"))
+        && problem.contains("janus mode recover")
+}
+
+/// Asserts that local and remote `janus status`, and every server's `/readyz` and metrics, report
+/// that the metadata store was rejected.
+pub(crate) fn assert_rejected(cluster: &Cluster, kind: &str) {
+    let status = cluster.wait_for_status("the store is rejected", |it| reports(it, kind));
+    for server in ["brokers", "controllers"].iter().flat_map(|it| status[it].as_array().unwrap()) {
+        let address = server["metrics"].as_str().unwrap();
+        eventually("the server is not ready", || {
+            std::net::TcpStream::connect(address).ok()?;
+            let (code, reason) = http(address, "GET", "/readyz", &[], "");
+            (code == 503 && reason.contains(REJECTED)).then_some(())
+        });
+        let (_, metrics) = http(address, "GET", "/metrics", &[], "");
+        assert!(metrics.contains("\njanus_metadata_store_rejected 1\n"), "{metrics}");
+    }
+    eventually("the brokers report it", || {
+        let remote = janus(&format!("--bootstrap {} status -o json", cluster.bootstrap)).run();
+        let status: Value = serde_json::from_str(&remote.stdout).ok()?;
+        let all_up = status["controllers"].as_array()?.iter().all(|it| it["role"] != "down");
+        (reports(&status, kind) && all_up).then_some(())
+    });
+}
+
+fn lose_the_store(cluster: &Cluster) {
+    fill(cluster, "orders");
+    if cluster.mode == Mode::ZooKeeper {
+        cluster.expect_error("has lost the metadata");
+        cluster.json("kill zookeeper 1");
+        fs::remove_dir_all(path(cluster, "zookeeper 1", "data/version-2")).unwrap();
+        cluster.json("start --no-wait zookeeper 1");
+        assert_rejected(cluster, "empty");
+    }
+    each(cluster, "kill", CONTROLLERS);
+    replace_controller_disks(cluster);
+    each(cluster, "start --no-wait", CONTROLLERS);
+    assert_rejected(cluster, "empty");
+    each(cluster, "kill", BROKERS);
+    each(cluster, "start --no-wait", BROKERS);
+    assert_rejected(cluster, "empty");
+    cluster.json("mode recover --yes");
+    assert_intact(cluster, "orders");
+}
+
+#[test]
+fn an_empty_store_is_rejected_and_recovered_from_restarted_brokers() {
+    with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], lose_the_store);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_an_empty_store_is_rejected_in_every_mode_and_level() {
+    LEVELS.iter().for_each(|level| with_cluster(level, lose_the_store));
+}
+
+/// Runs `test` while the controllers use a wrong chroot in `zookeeper.connect`, then stops them and
+/// restores their config files.
+fn with_mistyped_chroot(cluster: &Cluster, test: impl FnOnce()) {
+    let files = CONTROLLERS.iter().map(|server| path(cluster, server, "server.properties"));
+    let files: Vec<_> = files.map(|file| (fs::read_to_string(&file).unwrap(), file)).collect();
+    for (text, file) in &files {
+        let line = text.lines().find(|line| line.starts_with("zookeeper.connect=")).unwrap();
+        fs::write(file, text.replace(line, &format!("{line}/janos"))).unwrap();
+    }
+    each(cluster, "start --no-wait", CONTROLLERS);
+    test();
+    each(cluster, "stop", CONTROLLERS);
+    files.iter().for_each(|(text, file)| fs::write(file, text).unwrap());
+}
+
+fn mistype_the_chroot(cluster: &Cluster) {
+    fill(cluster, "orders");
+    each(cluster, "stop", BROKERS);
+    each(cluster, "stop", CONTROLLERS);
+    with_mistyped_chroot(cluster, || {
+        // Controllers that were active before must reject the empty chroot instead of creating a
+        // new cluster in it, even if no broker runs.
+        let status = cluster.wait_for_status("the store is rejected", |it| reports(it, "empty"));
+        let problem = status["store_problem"].as_str().unwrap();
+        assert!(problem.contains("no cluster id") && problem.contains("/janos"), "{problem}");
+    });
+
+    // Remove all saved metadata, so that only the partition logs show that the cluster is not new.
+    // A cluster is in this state at its first start after an upgrade.
+    replace_controller_disks(cluster);
+    for server in BROKERS {
+        fs::remove_file(path(cluster, server, "data/janus-metadata-checkpoint")).unwrap();
+    }
+    with_mistyped_chroot(cluster, || {
+        cluster.active_controller();
+        each(cluster, "start --no-wait", BROKERS);
+        assert_rejected(cluster, "empty");
+        assert!(cluster.log_dir(1).join(".kafka_cleanshutdown").exists());
+    });
+    each(cluster, "start --no-wait", CONTROLLERS);
+    assert_intact(cluster, "orders");
+}
+
+#[test]
+fn correcting_a_mistyped_chroot_brings_everything_back() {
+    with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS], mistype_the_chroot);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_correcting_a_mistyped_chroot_works_at_the_first_level() {
+    with_cluster_in(Mode::ZooKeeper, LEVELS[1], mistype_the_chroot);
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::remove_dir_all(to).ok();
+    Program::new("cp").argument("-a").argument(from).argument(to).success();
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_restored_backup_serves_only_after_a_recovery() {
+    let restore = |cluster: &Cluster| {
+        let store = if cluster.mode == Mode::Raft { CONTROLLERS } else { &["zookeeper 1"] };
+        let restart_with_copy = |from, to| {
+            each(cluster, "kill", store);
+            store.iter().for_each(|it| copy(&path(cluster, it, from), &path(cluster, it, to)));
+            each(cluster, "start --no-wait", store);
+        };
+        fill(cluster, "orders");
+        restart_with_copy("data", "backup");
+        cluster.wait_until_in_sync();
+        fill(cluster, "newer");
+        restart_with_copy("backup", "data");
+        assert_rejected(cluster, "");
+        cluster.json("mode recover --yes");
+        assert_intact(cluster, "orders");
+        assert_intact(cluster, "newer");
+    };
+    LEVELS.iter().for_each(|level| with_cluster(level, restore));
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_edited_znodes_do_not_serve() {
+    let edit = |cluster: &Cluster| {
+        fill(cluster, "orders");
+        cluster.expect_error("/config/topics/orders cannot be read");
+        let configure = |value| zk_cli(cluster, &format!("set /config/topics/orders {value}"));
+        for edited in [r#"{"version":1,"config":{"retention.ms":"1"}}"#, "malformed"] {
+            configure(edited);
+            if edited != "malformed" {
+                cluster.wait_for_status("the active controller warns", |status| {
+                    status["health"] == "degraded" && status["store_problem"].is_string()
+                });
+            }
+            zk_cli(cluster, "delete /controller");
+            assert_rejected(cluster, "edited");
+            configure(r#"{"version":1,"config":{}}"#);
+            assert_intact(cluster, "orders");
+        }
+        each(cluster, "kill", CONTROLLERS);
+        zk_cli(cluster, "deleteall /brokers/topics/orders");
+        replace_controller_disks(cluster);
+        each(cluster, "start --no-wait", CONTROLLERS);
+        assert_rejected(cluster, "edited");
+        cluster.json("mode recover --yes");
+        assert_intact(cluster, "orders");
+    };
+    LEVELS.iter().for_each(|level| with_cluster_in(Mode::ZooKeeper, level, edit));
+}

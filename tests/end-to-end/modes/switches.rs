@@ -1,0 +1,244 @@
+//! Switches between ZooKeeper and raft mode under heavy load, and while servers are killed.
+//!
+//! `make switches` runs 20 switches; without `JANUS_SWITCHES` there are only a few. Every test is
+//! started in each mode, so both directions are covered.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use client::{Bootstrap, Client};
+use kafka::messages::create_topics::CreatableTopic;
+use kafka::messages::delete_topics::DeleteTopicState;
+use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest};
+use kafka::{ErrorCode, Request};
+use lab::load::{Load, LoadOptions};
+use serde_json::Value;
+use tests::{Cluster, Mode, eventually, janus, report, sized, with_cluster};
+
+use crate::support::load::{assert_nothing_broken, under, wait_until_it_flows};
+
+/// How many seconds the load runs before the first mode switch, as a baseline.
+const QUIET_SECONDS: u64 = 3;
+/// How many mode switches are interrupted by a kill. Each kind of kill runs twice, once per switch
+/// direction.
+const DEATHS: usize = 6;
+/// The interval between topic changes.
+const CHANGES_INTERVAL: Duration = Duration::from_millis(100);
+/// The test keeps one in this many of the topics that it creates, and deletes the others.
+const TOPICS_FOR_EACH_THAT_STAYS: usize = 5;
+
+fn other(mode: Mode) -> Mode {
+    match mode {
+        Mode::Raft => Mode::ZooKeeper,
+        Mode::ZooKeeper => Mode::Raft,
+    }
+}
+
+fn switches() -> usize {
+    let given = std::env::var("JANUS_SWITCHES").ok();
+    given.map_or(sized(2, 4), |given| given.parse().expect("JANUS_SWITCHES is a number"))
+}
+
+/// The process IDs of all brokers and controllers.
+fn processes(cluster: &Cluster) -> Vec<Value> {
+    let status = cluster.status();
+    let servers = ["brokers", "controllers"].map(|kind| status[kind].as_array().unwrap().clone());
+    servers.concat().into_iter().map(|server| server["pid"].clone()).collect()
+}
+
+/// Switches the mode, and returns the length of the metadata freeze in milliseconds.
+fn switch(cluster: &Cluster, load: &Load, to: Mode) -> Option<i64> {
+    load.mark_fault(&format!("switch to {to}"));
+    let switched = cluster.json(&format!("mode switch --to {to}"));
+    assert_eq!(switched["result"], "switched", "{switched}");
+    assert_eq!(switched["to"], to.to_string(), "{switched}");
+    assert_eq!(switched["leaderless_partitions"], 0, "{switched}");
+    wait_until_it_flows(load);
+    // `freeze_ms` is absent if the responding controller was elected after the switch.
+    switched["freeze_ms"].as_i64()
+}
+
+/// A background task that keeps creating and deleting topics.
+struct Topics {
+    stop: Arc<AtomicBool>,
+    changing: JoinHandle<Changes>,
+}
+
+#[derive(Debug, Default)]
+struct Changes {
+    accepted: usize,
+    longest: Duration,
+    /// Non-retriable errors.
+    errors: Vec<String>,
+    stay: BTreeSet<String>,
+}
+
+impl Topics {
+    fn begin(bootstrap: &str) -> Self {
+        let (stop, bootstrap) = (Arc::<AtomicBool>::default(), bootstrap.to_owned());
+        let stopped = stop.clone();
+        let changing = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.unwrap().block_on(change_topics(&bootstrap, &stopped))
+        });
+        Self { stop, changing }
+    }
+
+    fn end(self) -> Changes {
+        self.stop.store(true, Ordering::Relaxed);
+        self.changing.join().unwrap()
+    }
+}
+
+async fn change_topics(bootstrap: &str, stop: &AtomicBool) -> Changes {
+    let mut changes = Changes::default();
+    for number in 0.. {
+        if stop.load(Ordering::Relaxed) {
+            break;
+        }
+        let name = format!("meanwhile-{number}");
+        let topic = CreatableTopic {
+            name: name.as_str().into(),
+            num_partitions: 3,
+            replication_factor: 3,
+            ..Default::default()
+        };
+        let create =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, validate_only: false };
+        let code = |answer: &kafka::messages::CreateTopicsResponse| answer.topics[0].error_code;
+        changes.ask(bootstrap, &create, code, ErrorCode::TopicAlreadyExists).await;
+        tokio::time::sleep(CHANGES_INTERVAL).await;
+        if number % TOPICS_FOR_EACH_THAT_STAYS == 0 {
+            changes.stay.insert(name);
+            continue;
+        }
+        let topic = DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
+        let delete = DeleteTopicsRequest {
+            topics: vec![topic],
+            topic_names: vec![name.as_str().into()],
+            timeout_ms: 5000,
+        };
+        let code = |answer: &kafka::messages::DeleteTopicsResponse| answer.responses[0].error_code;
+        changes.ask(bootstrap, &delete, code, ErrorCode::UnknownTopicOrPartition).await;
+        tokio::time::sleep(CHANGES_INTERVAL).await;
+    }
+    changes
+}
+
+impl Changes {
+    /// Retries a request as a client would. `done_before` is the error that means that an earlier
+    /// attempt succeeded but its response was lost.
+    async fn ask<R: Request + std::fmt::Debug>(
+        &mut self,
+        bootstrap: &str,
+        request: &R,
+        code: impl Fn(&R::Response) -> i16,
+        done_before: ErrorCode,
+    ) {
+        let (begin, mut unanswered) = (Instant::now(), false);
+        loop {
+            let answer = async {
+                Client::connect(&Bootstrap::plaintext(bootstrap))
+                    .await?
+                    .call_controller(request)
+                    .await
+            };
+            match answer.await.map(|answer| ErrorCode::from(code(&answer))) {
+                Ok(ErrorCode::None) => break,
+                Ok(error) if unanswered && error == done_before => break,
+                Ok(error) if !error.retriable() => {
+                    self.errors.push(format!("{error} for {request:?}"));
+                    return;
+                }
+                // Treat these errors as an unknown outcome: a broker that lost the controller
+                // cannot tell whether the request was applied.
+                Ok(error) => {
+                    unanswered |=
+                        matches!(error, ErrorCode::RequestTimedOut | ErrorCode::NotController);
+                }
+                Err(_) => unanswered = true,
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        self.accepted += 1;
+        self.longest = self.longest.max(begin.elapsed());
+    }
+}
+
+#[test]
+fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
+    with_cluster(&[], |cluster| {
+        let (mut before, mut frozen_ms) = (processes(cluster), Vec::new());
+        let topics = Topics::begin(&cluster.bootstrap);
+        let rate = sized(3_000, 10_000) as u32;
+        let heavy = |options| LoadOptions { rate, ..options };
+        let result = under(heavy, cluster, |load| {
+            load.mark_fault("quiet");
+            let quiet = load.acknowledged() + QUIET_SECONDS * u64::from(rate);
+            eventually("a quiet time", || (load.acknowledged() > quiet).then_some(()));
+            let mut mode = cluster.mode;
+            for number in 0..switches() {
+                mode = other(mode);
+                // Run the middle mode switch while a broker is down.
+                let lacks_broker = number == switches() / 2;
+                if lacks_broker {
+                    load.mark_fault("broker 2 dies");
+                    cluster.kill("broker 2");
+                    wait_until_it_flows(load);
+                }
+                frozen_ms.push(switch(cluster, load, mode));
+                if lacks_broker {
+                    load.mark_fault("broker 2 is back");
+                    cluster.json("start broker 2");
+                    cluster.wait_until_in_sync();
+                    wait_until_it_flows(load);
+                    let after = processes(cluster);
+                    before[1] = after[1].clone();
+                }
+                assert_eq!(cluster.status()["mode"], mode.to_string());
+            }
+        });
+        let changes = topics.end();
+        report(format!("  nobody decided for {frozen_ms:?} ms"));
+        assert!(frozen_ms.iter().any(Option::is_some), "nobody tells how long a switch takes");
+        report(format!(
+            "  {} records sent, {} acknowledged; {} changes of topics, the longest took {} ms",
+            result.sent,
+            result.verdict.acknowledged,
+            changes.accepted,
+            changes.longest.as_millis()
+        ));
+        assert_nothing_broken(&result);
+        assert_eq!(result.sent, result.verdict.acknowledged, "a client was told of an error");
+        assert!(changes.errors.is_empty(), "{:?}", changes.errors);
+        let listed = cluster.json("topics list");
+        let names = listed.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
+        let names = names.filter(|name| name.starts_with("meanwhile-")).map(str::to_owned);
+        assert_eq!(names.collect::<BTreeSet<_>>(), changes.stay);
+        assert_eq!(processes(cluster), before, "a server was restarted");
+
+        // Servers must restart in the cluster's current mode, despite their outdated config files.
+        let mode = other(cluster.mode);
+        if switches().is_multiple_of(2) {
+            cluster.json(&format!("mode switch --to {mode}"));
+        }
+        cluster.json("down");
+        cluster.json("up --detach");
+        assert_eq!(cluster.wait_until_in_sync()["mode"], mode.to_string());
+        cluster.create_topic("restarted", 3, &[]);
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_switch_survives_the_death_of_any_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = format!("lab run switch-kills --mode raft --repeats {DEATHS} -o json --out");
+    let run = janus(&run).argument(folder.path().join("out")).limit(Duration::from_secs(600));
+    let document: Value = serde_json::from_str(&run.success()).unwrap();
+    assert_eq!(document["verdict"], "pass", "{document:#}");
+    assert_eq!(document["runs"].as_array().unwrap().len(), DEATHS);
+}

@@ -1,0 +1,12 @@
+//! What an operator does to a running cluster, and what the manual says about it.
+
+mod administration;
+mod configuration;
+mod health;
+mod machines;
+mod manual;
+mod metrics;
+mod reassignments;
+mod routine;
+mod runbooks;
+mod safe_restarts;

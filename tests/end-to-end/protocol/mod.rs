@@ -1,0 +1,10 @@
+//! Requests on the wire: their responses, error codes and limits.
+
+pub(crate) mod batches;
+mod consumer_groups;
+mod error_codes;
+mod follower_fetching;
+pub(crate) mod invalid_input;
+mod propagation;
+pub(crate) mod response_fields;
+mod zero_copy;

@@ -1,0 +1,5 @@
+//! TLS, SASL, ACLs and quotas.
+
+mod access;
+mod authentication;
+mod secured_tools;

@@ -1,0 +1,88 @@
+//! Tests sequences of faults that could lose a record or bring back a deleted one. The scenarios
+//! are in `tests/scenarios/durability`.
+
+use std::time::Duration;
+
+use tests::{Mode, python, report};
+
+/// Runs a scenario in both modes.
+fn run(scenario: &str) {
+    let wanted =
+        |mode: &Mode| std::env::var("JANUS_TEST_MODE").ok().is_none_or(|it| it == mode.to_string());
+    for mode in Mode::ALL.into_iter().filter(wanted) {
+        let program = python("scenarios/durability/scenario.py", &format!("{scenario} {mode}"));
+        program.limit(Duration::from_secs(900)).success().lines().for_each(report);
+    }
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_power_loss_leaves_no_gap_in_a_compacted_log() {
+    run("gap");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_power_loss_does_not_commit_an_aborted_record() {
+    run("gap_over_abort_marker");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_returning_stray_brings_back_no_deleted_or_aborted_record() {
+    run("returning_stray");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_records_survive_a_different_corrupt_batch_on_each_replica() {
+    run("corrupt_replicas");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_corrupt_batch_after_a_crash_is_not_taken_for_a_torn_write() {
+    run("corrupt_unflushed_replicas");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_an_offline_replica_does_not_block_an_unclean_election() {
+    run("offline_last_replica");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_an_elr_member_without_a_log_does_not_block_the_other() {
+    run("eligible_replica_without_log");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_accepting_one_data_loss_does_not_accept_the_next() {
+    run("second_disk_loss");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_unclean_recovery_waits_for_the_only_replica_with_a_commit() {
+    run("last_known_elr");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_no_batch_overtakes_the_rejected_first_batch_of_its_producer() {
+    run("rejected_first_batch");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_throttled_librdkafka_producer_does_not_lose_its_first_batch() {
+    run("throttled_first_batch");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_lost_broker_is_replaced_without_a_command() {
+    run("lost_broker");
+}

@@ -1,0 +1,10 @@
+//! Logs and log directories, with and without disk faults.
+
+mod disks;
+mod durability;
+mod flushing;
+mod log_dirs;
+mod power_losses;
+mod restarts;
+mod segments;
+mod strays;

@@ -1,0 +1,4 @@
+//! Helpers that speak the Kafka protocol themselves.
+
+pub(crate) mod load;
+pub(crate) mod wire;

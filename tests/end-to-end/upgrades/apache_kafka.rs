@@ -1,0 +1,212 @@
+//! Tests with Apache Kafka. Version 3.9.1, the last with ZooKeeper, takes over the ensemble and log
+//! directories of a Janus cluster, as in `docs/operations/migrate-to-kafka.md`. `janus console`
+//! shows a Kafka cluster.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+
+use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
+use serde_json::Value;
+use tests::{
+    Browser, Cluster, Mode, Program, binaries, eventually, janus, kcat, report, with_cluster_in,
+};
+use tokio::runtime::Runtime;
+
+use crate::modes::store_identity::assert_rejected;
+use crate::tools::console::{TEXT, contains, search, wait_for_row};
+use crate::tools::console_scale::look_at;
+
+const RECORDS: usize = 3000;
+
+/// Settings that reduce the resource use of Apache Kafka's brokers, which share a small test
+/// machine.
+const SMALL: [(&str, &str); 5] = [
+    ("num.network.threads", "1"),
+    ("num.io.threads", "2"),
+    ("background.threads", "2"),
+    ("num.recovery.threads.per.data.dir", "1"),
+    ("log.cleaner.dedupe.buffer.size", "33554432"),
+];
+
+pub(crate) fn small(release: KafkaRelease) -> KafkaOptions {
+    let mut options = KafkaOptions::new(release);
+    options.small = true;
+    options.settings = SMALL.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let jvm = format!("JAVA_TOOL_OPTIONS={}", tests::QUICK_JVM);
+    options.launcher = ["setpriv", "--pdeathsig", "KILL", "env", &jvm].map(str::to_owned).into();
+    options
+}
+
+/// Checks the web console against an Apache Kafka cluster. If `JANUS_PICTURES` names a directory, a
+/// screenshot of every view is saved there.
+#[test]
+fn the_page_shows_a_cluster_of_apache_kafka() {
+    let folder = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
+    let _in_runtime = runtime.enter();
+    let options = KafkaOptions { coordinators: 1, ..small(KafkaRelease::Kafka43) };
+    let mut kafka = runtime.block_on(KafkaCluster::make(folder.path(), options)).unwrap();
+    kafka.start_all().unwrap();
+    runtime.block_on(kafka.wait_until_serving()).unwrap();
+    let bootstrap = kafka.bootstrap();
+    let ask = |words: &str| janus(&format!("--bootstrap {bootstrap} {words}"));
+    ask("topics create orders --partitions 6 --replication-factor 3").success();
+    let records: String = (0..5000).map(|it| format!("k-{it}:{{\"order\":{it}}}\n")).collect();
+    ask("produce orders --key-separator :").input(records).success();
+    ask("consume orders --group readers --from-beginning --max 2000").success();
+
+    let mut page = ask("console -o json --port 0").start();
+    let line = page.wait_for("address", |line| line.contains("url"));
+    let address: Value = serde_json::from_str(&line).unwrap();
+    let url = address["url"].as_str().unwrap();
+    let browser = Browser::open(url);
+    browser.wait_for("everything is well", &contains("All replicas are in sync"));
+    let pictures = std::env::var_os("JANUS_PICTURES").map(PathBuf::from);
+    for (view, row) in [
+        ("brokers", ["2", "running"].as_slice()),
+        ("broker/2", &["node.id", "2"]),
+        ("controllers", &["active"]),
+        ("groups", &["readers", "classic"]),
+    ] {
+        look_at(&browser, url, view, pictures.as_deref());
+        wait_for_row(&browser, row);
+    }
+    for (view, text) in [
+        ("transactions", "The cluster has no transactional IDs"),
+        ("users", "The cluster has no SCRAM users"),
+        ("acls", "the cluster has no authorizer"),
+    ] {
+        look_at(&browser, url, view, pictures.as_deref());
+        browser.wait_for(text, &contains(text));
+    }
+    for view in ["", "topics", "groups", "group/readers", "controllers", "mode", "topic/orders"] {
+        look_at(&browser, url, view, pictures.as_deref());
+        let text = browser.evaluate(TEXT).to_string();
+        let is_broken = ["undefined", "NaN", "null", "[object"].iter().any(|it| text.contains(it));
+        assert!(!is_broken, "{view}: {text}");
+    }
+    search(&browser, "k-4321");
+
+    browser.go(url);
+    runtime.block_on(kafka.kill(ServerId::broker(2))).unwrap();
+    browser.wait_for("it is down", &contains("Broker 2 is down"));
+    browser.wait_for("the others lead", &contains("new leader"));
+    for id in [1, 3] {
+        runtime.block_on(kafka.kill(ServerId::broker(id))).unwrap();
+    }
+}
+
+#[test]
+fn apache_kafka_goes_on_where_janus_stopped() {
+    migrate_to_kafka(|_| {});
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_janus_resumes_after_apache_kafka_once_the_operator_accepts_its_changes() {
+    migrate_to_kafka(|cluster| {
+        cluster.expect_error("metadata store rejected");
+        for data in (1..=3).map(|id| cluster.log_dir(id)) {
+            fs::rename(data.join("meta.properties.janus"), data.join("meta.properties")).unwrap();
+        }
+        cluster.json("start --no-wait all");
+        assert_rejected(cluster, "edited");
+        cluster.json("mode recover --yes --use controller-101");
+        cluster.wait_until_in_sync();
+        cluster.json("mode switch --to zookeeper");
+        for (topic, records) in [("orders", RECORDS), ("empty", 1), ("from-kafka", 1)] {
+            let read = cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).success();
+            assert_eq!(read.lines().count(), records, "{topic}");
+        }
+    });
+}
+
+/// Runs Kafka on the data of a stopped cluster, stops it, and calls `afterwards`.
+fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
+    with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
+        cluster.create_topic("orders", 6, &["retention.ms=86400000"]);
+        cluster.create_topic("empty", 3, &[]);
+        let lines: Vec<String> = (0..RECORDS).map(|number| format!("order {number}")).collect();
+        cluster.kcat("-P -t orders -X acks=all").input(lines.join("\n") + "\n").success();
+        cluster
+            .janus(&format!("consume orders --group billing --from-beginning --max {RECORDS}"))
+            .success();
+        // Kill a broker, so that the data that Kafka takes over has been through an unclean
+        // shutdown. Stopping all brokers below also leaves partitions without a leader.
+        cluster.kill("broker 1");
+        cluster.wait_for_status("the others lead", |status| status["offline"] == 0);
+        cluster.json("start broker 1");
+        cluster.wait_until_in_sync();
+
+        let status = cluster.status();
+        let connect = status["zookeeper"]["connect"].as_str().unwrap().to_owned();
+        let cluster_id = status["cluster_id"].as_str().unwrap();
+        for server in [
+            "broker 1",
+            "broker 2",
+            "broker 3",
+            "controller 101",
+            "controller 102",
+            "controller 103",
+        ] {
+            cluster.json(&format!("stop {server}"));
+        }
+        let folder = cluster.folder().join("kafka");
+        let mut options = small(KafkaRelease::Kafka39);
+        options.coordinators = 0;
+        options.settings.push(("zookeeper.connect".into(), connect));
+        let runtime = Runtime::new().unwrap();
+        let _in_runtime = runtime.enter();
+        let mut kafka = runtime.block_on(KafkaCluster::make(&folder, options)).unwrap();
+        for id in 1..=3 {
+            let data = cluster.log_dir(id);
+            let properties = format!("version=0\nbroker.id={id}\ncluster.id={cluster_id}\n");
+            fs::copy(data.join("meta.properties"), data.join("meta.properties.janus")).unwrap();
+            fs::write(data.join("meta.properties"), properties).unwrap();
+            let theirs = folder.join(format!("broker-{id}")).join("data");
+            fs::remove_dir_all(&theirs).unwrap();
+            symlink(&data, theirs).unwrap();
+        }
+        kafka.start_all().unwrap();
+        runtime.block_on(kafka.wait_until_serving()).unwrap();
+
+        let bootstrap = kafka.bootstrap();
+        let ask = |words: &str| -> Value {
+            let text = janus(&format!("--bootstrap {bootstrap} {words} -o json")).run().stdout;
+            serde_json::from_str(&text).unwrap_or(Value::Null)
+        };
+        let status =
+            eventually("Kafka leads every partition, and all replicas are in sync", || {
+                let status = ask("status");
+                let healthy = status["offline"] == 0 && status["under_replicated"] == 0;
+                // Check the partition count too: a broker without metadata lists no topics, and
+                // looks healthy.
+                (healthy && status["partitions"] == 6 + 3 + 50).then_some(status)
+            });
+        // A Janus controller started on Kafka's ensemble must exit instead of becoming a standby.
+        cluster.expect_error("Apache Kafka is running");
+        let properties = cluster.data().join("controller-101/server.properties");
+        let error =
+            Program::new(binaries().join("janus-controller")).argument(properties).run().failure(2);
+        assert!(error.contains("Apache Kafka is running"), "{error}");
+
+        let read = kcat(&format!("-b {bootstrap} -C -t orders -o beginning -e -q")).success();
+        let (read, written): (BTreeSet<&str>, _) = (read.lines().collect(), lines.iter());
+        assert_eq!(read, written.map(String::as_str).collect(), "every record is there");
+        assert_eq!(ask("groups describe billing")["lag"], 0);
+        kcat(&format!("-b {bootstrap} -P -t empty -X acks=all")).input("a\n").success();
+        ask("topics create from-kafka --partitions 1 --replication-factor 3");
+        kcat(&format!("-b {bootstrap} -P -t from-kafka -X acks=all")).input("a\n").success();
+        report(format!(
+            "  Apache Kafka {} leads {} partitions",
+            kafka.version(),
+            status["partitions"]
+        ));
+        for id in 1..=3 {
+            runtime.block_on(kafka.stop(ServerId::broker(id))).unwrap();
+        }
+        afterwards(cluster);
+    });
+}

@@ -1,0 +1,99 @@
+//! Tests an upgrade from a release with a lower feature level. Servers of that release prevent
+//! finalizing a higher level, and are rejected once it is finalized. `JANUS_LEVEL_1_BIN_DIR` holds
+//! the release's programs.
+
+use std::path::PathBuf;
+
+use metadata::features::LATEST;
+use tests::{Program, binaries, eventually, with_cluster_of};
+
+use super::{BROKERS, CONTROLLERS, FREQUENT_SNAPSHOTS, Operator, SNAPSHOT_COMMITS};
+use crate::support::load::{assert_nothing_broken, under_load};
+
+#[test]
+#[ignore = "make soak"]
+fn soak_servers_of_a_lower_level_block_finalizing_and_are_then_locked_out() {
+    let old = std::env::var_os("JANUS_LEVEL_1_BIN_DIR").expect("JANUS_LEVEL_1_BIN_DIR is set");
+    let (old, new) = (PathBuf::from(old), binaries());
+    with_cluster_of(&old, &[FREQUENT_SNAPSHOTS], |cluster| {
+        let report = under_load(cluster, |load| {
+            let operator = Operator { cluster, load, old: &old, new: &new };
+            operator.upgrade_while_blocked();
+            operator.roll_back_while_blocked();
+            operator.upgrade_controllers_first();
+            operator.finalize();
+            operator.administer(&new);
+            operator.start_outdated_servers();
+            // Switch modes, to check that servers of the old release are also rejected with the new
+            // metadata store.
+            operator.switch_mode();
+            operator.start_outdated_servers();
+        });
+        assert_nothing_broken(&report);
+    });
+}
+
+impl Operator<'_> {
+    fn upgrade_while_blocked(&self) {
+        self.restart(self.new, &BROKERS[..2]);
+        self.assert_blocked_by("broker 3");
+        self.restart(self.new, &CONTROLLERS[..1]);
+        // Make a controller of the new release active, and then one of the old release. Let each
+        // start one mode switch.
+        for controller in [101, 102] {
+            self.elect(controller);
+            self.administer(self.new);
+            self.assert_blocked_by("controller 103");
+            self.switch_mode();
+        }
+        self.restart(self.new, &BROKERS[2..]);
+        // Elect a controller of the old release. It cannot decode the request to finalize features
+        // that an upgraded broker forwards.
+        self.elect(102);
+        let remote = format!("features finalize --bootstrap {}", self.cluster.bootstrap);
+        let error = self.cluster.janus(&remote).run().failure(1);
+        assert!(error.contains("upgrade the controllers"), "{error}");
+        self.restart(self.new, &CONTROLLERS[1..]);
+        self.cluster
+            .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
+        assert_eq!(self.cluster.json("features finalize --dry-run")["result"], "ready");
+        self.administer(self.old);
+        self.commit(SNAPSHOT_COMMITS);
+    }
+
+    fn roll_back_while_blocked(&self) {
+        self.restart(self.old, &BROKERS[..1]);
+        self.assert_blocked_by("broker 1");
+        self.restart(self.old, &CONTROLLERS);
+        self.restart(self.old, &BROKERS[1..]);
+        self.administer(self.old);
+        self.commit(SNAPSHOT_COMMITS);
+    }
+
+    fn start_outdated_servers(&self) {
+        let cluster = self.cluster;
+        assert_eq!(cluster.json("features")["finalized"]["janus.version"], LATEST);
+        self.load.mark_fault("start outdated servers");
+        let outdated = |role: &str, id: i32| {
+            cluster.json(&format!("stop {role} {id}"));
+            let properties = cluster.data().join(format!("{role}-{id}/server.properties"));
+            Program::new(self.old.join(format!("janus-{role}"))).argument(properties)
+        };
+        outdated("broker", 3)
+            .start()
+            .wait_for("rejection", |line| line.contains("upgrade this server"));
+        let controller = outdated("controller", 103).run();
+        assert!(!controller.status.success(), "{controller}");
+        assert!(controller.stderr.contains(&format!("has format {LATEST}")), "{controller}");
+        cluster.json("start controller 103");
+        cluster.json("start broker 3");
+        self.wait_until_healthy();
+    }
+
+    fn assert_blocked_by(&self, server: &str) {
+        eventually(&format!("the error names {server}"), || {
+            self.cluster.janus("features finalize").run().failure(1).contains(server).then_some(())
+        });
+        assert_eq!(self.cluster.json("features")["finalized"]["janus.version"], 1);
+    }
+}

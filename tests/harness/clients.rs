@@ -1,0 +1,114 @@
+//! Third-party clients: kcat, Apache Kafka's tools, and Python clients.
+
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+use crate::Program;
+
+/// The classes behind the scripts in the `bin` directory of Apache Kafka.
+const TOOLS: [(&str, &str); 19] = [
+    ("kafka-broker-api-versions", "org.apache.kafka.tools.BrokerApiVersionsCommand"),
+    ("kafka-cluster", "org.apache.kafka.tools.ClusterTool"),
+    ("kafka-configs", "kafka.admin.ConfigCommand"),
+    ("kafka-console-consumer", "org.apache.kafka.tools.consumer.ConsoleConsumer"),
+    ("kafka-console-producer", "org.apache.kafka.tools.ConsoleProducer"),
+    ("kafka-consumer-groups", "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"),
+    ("kafka-delete-records", "org.apache.kafka.tools.DeleteRecordsCommand"),
+    ("kafka-dump-log", "org.apache.kafka.tools.DumpLogSegments"),
+    ("kafka-features", "org.apache.kafka.tools.FeatureCommand"),
+    ("kafka-get-offsets", "org.apache.kafka.tools.GetOffsetShell"),
+    ("kafka-groups", "org.apache.kafka.tools.GroupsCommand"),
+    ("kafka-leader-election", "org.apache.kafka.tools.LeaderElectionCommand"),
+    ("kafka-log-dirs", "org.apache.kafka.tools.LogDirsCommand"),
+    ("kafka-metadata-quorum", "org.apache.kafka.tools.MetadataQuorumCommand"),
+    ("kafka-producer-perf-test", "org.apache.kafka.tools.ProducerPerformance"),
+    ("kafka-reassign-partitions", "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"),
+    ("kafka-topics", "org.apache.kafka.tools.TopicCommand"),
+    ("kafka-verifiable-consumer", "org.apache.kafka.tools.VerifiableConsumer"),
+    ("kafka-verifiable-producer", "org.apache.kafka.tools.VerifiableProducer"),
+];
+
+/// Options for every JVM of a test. Verifying the bytecode of released jars takes up to a third of
+/// the CPU time of a short run.
+pub const QUICK_JVM: &str = "-XX:+IgnoreUnrecognizedVMOptions -XX:+UnlockDiagnosticVMOptions \
+                             -XX:-BytecodeVerificationRemote -XX:-UsePerfData";
+
+/// Builds a `kcat` (librdkafka) command with these whitespace-separated arguments.
+pub fn kcat(words: &str) -> Program {
+    Program::new("kcat").words(words)
+}
+
+/// Builds the command for an Apache Kafka tool, given its script name. It runs from the jars in
+/// `KAFKA_CLIENTS_LIBS`.
+pub fn kafka_tool(script: &str, words: &str) -> Program {
+    let (_, class) = TOOLS
+        .iter()
+        .find(|(name, _)| *name == script)
+        .unwrap_or_else(|| panic!("{script} is no tool of Apache Kafka"));
+    java(None).words(class).words(words)
+}
+
+/// `java FILE`, for a program in one source file that uses Kafka's jars.
+pub fn java_source(file: &str) -> Program {
+    java(None).argument(file)
+}
+
+/// A compiled program of `tests/clients/java`.
+#[derive(Debug)]
+pub struct JavaClient {
+    class: &'static str,
+    directory: TempDir,
+}
+
+impl JavaClient {
+    /// Compiles `CLASS.java` with the JRE's compiler module.
+    pub fn compile(class: &'static str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let compiler =
+            java(None).words("com.sun.tools.javac.Main -proc:none -d").argument(directory.path());
+        compiler.argument(format!("clients/java/{class}.java")).success();
+        Self { class, directory }
+    }
+
+    /// Builds the `java` command that runs this class with the arguments in `words`.
+    pub fn program(&self, words: &str) -> Program {
+        java(Some(self.directory.path())).words(self.class).words(words)
+    }
+}
+
+/// A JVM with Kafka's jars, and optionally a directory, on its class path.
+fn java(directory: Option<&Path>) -> Program {
+    let libs = path_of("KAFKA_CLIENTS_LIBS", "kafka-4.3.0/libs");
+    assert!(libs.is_dir(), "no jars of Apache Kafka in {}; run `make tools-test`", libs.display());
+    // Use the JVM class data archive that `make tools-test` builds, for a faster startup. It is
+    // optional, so JVM logging is disabled below to avoid a warning if it is missing.
+    let classes = libs.with_file_name("classes.jsa");
+    Program::new("java")
+        // A tool runs for about a second, too short for optimizing JIT compilation to pay off.
+        .words("-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -Xshare:auto")
+        .words(QUICK_JVM)
+        .argument(format!("-XX:SharedArchiveFile={}", classes.display()))
+        .words("-cp")
+        .argument(std::env::join_paths([&*libs.join("*")].into_iter().chain(directory)).unwrap())
+}
+
+/// Builds the command that runs a script, by its path in `tests`, with the interpreter that `JANUS_PYTHON`
+/// names.
+pub fn python(script: &str, words: &str) -> Program {
+    let python = path_of("JANUS_PYTHON", "python/bin/python");
+    assert!(python.is_file(), "no Python in {}; run `make tools-test`", python.display());
+    // -u disables output buffering; -B keeps bytecode files out of the repository.
+    Program::new(python).words("-u -B").argument(script).words(words)
+}
+
+/// The path in an environment variable, or else the location that `make tools-test` installs to.
+fn path_of(variable: &str, default: &str) -> PathBuf {
+    match std::env::var_os(variable) {
+        Some(path) => path.into(),
+        None => {
+            let home = std::env::var_os("HOME").expect("a user has a HOME");
+            PathBuf::from(home).join(".cache/janus").join(default)
+        }
+    }
+}

@@ -1,0 +1,320 @@
+"""Operates the Helm chart under load, as docs/operations/kubernetes.md describes. Run it through `make kubernetes`."""
+
+import argparse
+import base64
+import json
+import os
+import subprocess
+import time
+from pathlib import Path
+
+import images
+import rendering
+from load import PARTITIONS, TOPIC, Load
+
+CHART = Path(__file__).resolve().parents[3] / "deploy/helm"
+NODE = "10.77.0.1"
+UPGRADE_STALL_MAX = 2.0
+VOLUMES = 30
+
+
+def run(*command, stdin=None):
+    return subprocess.run(command, input=stdin, capture_output=True, text=True, check=False, timeout=900)
+
+
+def succeed(*command, stdin=None):
+    result = run(*command, stdin=stdin)
+    assert result.returncode == 0, f"{' '.join(map(str, command))}:\n{result.stdout}{result.stderr}"
+    return result.stdout
+
+
+def retry(*command, stdin=None, timeout=240):
+    deadline = time.monotonic() + timeout
+    while (result := run(*command, stdin=stdin)).returncode != 0:
+        assert time.monotonic() < deadline, f"{' '.join(command)}:\n{result.stdout}{result.stderr}"
+        time.sleep(1)
+    return result.stdout
+
+
+def wait_until(condition, what, timeout=240):
+    deadline = time.monotonic() + timeout
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(1)
+
+
+def create_volumes():
+    """There is no provisioner. A volume is never bound twice."""
+    term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
+    volumes = []
+    for number in range(VOLUMES):
+        path = Path(f"/var/lib/volumes/{number}")
+        path.mkdir(parents=True)
+        spec = {
+            "capacity": {"storage": "100Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "local": {"path": str(path)},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+        }
+        metadata = {"name": f"volume-{number}"}
+        volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec})
+    succeed("kubectl", "create", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": volumes}))
+
+
+class Release:
+    """The release `janus` in its own namespace. ZooKeeper mode is tested secured, and raft mode with racks."""
+
+    def __init__(self, mode, state):
+        self.namespace, self.state, self.load = mode, state, None
+        self.values = {
+            "mode": mode,
+            "image.repository": "localhost/janus",
+            "image.tag": "test",
+            "image.pullPolicy": "Never",
+            "zookeeper.image": "localhost/janus:test",
+            "security.enabled": json.dumps(mode == "zookeeper"),
+            "racks.enabled": json.dumps(mode == "raft"),
+            "external.enabled": "true",
+            "external.host": NODE,
+            "networkPolicy.enabled": "true",
+            "podTemplate.spec.securityContext.runAsUser": 999 if mode == "raft" else 100123,
+        } | {f"{role}.resources.requests.cpu": "10m" for role in ("brokers", "controllers", "zookeeper")}
+
+    def kubectl(self, words):
+        return ("kubectl", "--namespace", self.namespace, *words.split())
+
+    def janus(self, words):
+        return retry(*self.kubectl(f"exec janus-broker-2 -- janus {words}"))
+
+    def helm(self, changes):
+        values = ",".join(f"{key}={value}" for key, value in (self.values | changes).items())
+        options = ("--namespace", self.namespace, "--create-namespace", "--wait", "--timeout=6m")
+        return ("helm", "upgrade", "--install", "janus", CHART, *options, "--set", values)
+
+    def upgrade(self, changes):
+        succeed(*self.helm(changes))
+        self.values |= changes
+
+    def expect_rejection(self, changes, reason):
+        result = run(*self.helm(changes))
+        assert result.returncode != 0 and reason in result.stderr, result.stderr
+
+    def wait_until_healthy(self):
+        retry(*self.kubectl("wait --for=condition=Ready pod -l app.kubernetes.io/name=janus --timeout=10s"))
+        return json.loads(self.janus("status --wait -o json"))
+
+    def pods(self):
+        listed = json.loads(succeed(*self.kubectl("get pods -l app.kubernetes.io/name=janus -o json")))
+        return {it["metadata"]["name"]: it["metadata"]["uid"] for it in listed["items"]}
+
+    def secret(self, name, key):
+        return base64.b64decode(json.loads(succeed(*self.kubectl(f"get secret {name} -o json")))["data"][key]).decode()
+
+    def client(self, bootstrap):
+        if self.values["security.enabled"] == "false":
+            return {"bootstrap.servers": bootstrap}
+        (self.state / "ca.crt").write_text(self.secret("janus-tls", "ca.crt"))
+        return {
+            "bootstrap.servers": bootstrap,
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": str(self.state / "ca.crt"),
+            "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.username": "admin",
+            "sasl.password": self.secret("janus", "admin-password"),
+        }
+
+    def install(self):
+        self.upgrade({})
+        status = self.wait_until_healthy()
+        assert status["mode"] == self.values["mode"], status
+        racks = {broker["rack"] for broker in status["brokers"]}
+        assert racks == {"zone-a" if self.values["racks.enabled"] == "true" else None}, racks
+        self.janus(f"topics create {TOPIC} --partitions {PARTITIONS}")
+        self.load = Load(self.client(f"janus.{self.namespace}.svc.cluster.local:9092"))
+
+    def reject_mistakes(self):
+        self.expect_rejection({"brokers.replica": 4}, "replica")
+        self.expect_rejection({"controllers.replicas": 5}, "cannot be changed")
+        self.expect_rejection({r"config.node\.id": 5}, "the chart sets node.id")
+        if self.values["mode"] == "raft":
+            self.expect_rejection({"mode": "zookeeper"}, "first upgrade with zookeeper.enabled=true")
+
+    def lose_secret(self):
+        self.upgrade({r"config.log\.retention\.hours": "null"})
+        succeed(*self.kubectl("delete secret janus"))
+        self.expect_rejection({}, "with the cluster id is missing")
+        succeed("helm", "rollback", "janus", "--namespace", self.namespace, "--wait")
+
+    def replace_all_pods(self):
+        before = self.pods()
+        self.upgrade({f"{role}.podAnnotations.roll": "once" for role in ("brokers", "controllers", "zookeeper")})
+        assert not set(before.values()) & set(self.pods().values()), "a pod was not replaced"
+
+    def take_down(self, pod):
+        """An image that does not exist stops the server, and leaves its pod in place."""
+        succeed(*self.kubectl(f"set image pod/{pod} {pod.split('-')[1]}=localhost/missing:test"))
+        self.wait_for_event(pod, "ErrImageNeverPull")
+
+    def bring_back(self, pod):
+        succeed(*self.kubectl(f"set image pod/{pod} {pod.split('-')[1]}=localhost/janus:test"))
+
+    def wait_for_event(self, pod, text):
+        events = self.kubectl(f"get events --field-selector involvedObject.uid={self.pods()[pod]}")
+        wait_until(lambda: text in succeed(*events), f"{pod} reports {text}")
+
+    def expect_failed_hook(self, changes, reason):
+        self.expect_rejection(changes, "pre-upgrade")
+        log = succeed(*self.kubectl("logs job/janus-pre-upgrade"))
+        assert reason in log, log
+
+    def upgrade_while_a_broker_is_down(self):
+        """So is a member of the quorum that holds the metadata."""
+        is_raft = self.values["mode"] == "raft"
+        role, member = ("controllers", "janus-controller-101") if is_raft else ("zookeeper", "janus-zookeeper-1")
+        before = self.pods()
+        self.take_down("janus-broker-1")
+        self.take_down(member)
+        self.expect_failed_hook({"brokers.podAnnotations.roll": "rejected"}, "broker 3 cannot stop")
+        strict = {f"{role}.podAnnotations.roll": "rejected", "upgrade.check": "strict"}
+        self.expect_failed_hook(strict, "2 cannot stop: the ")
+        self.load.settle()
+        self.bring_back(member)
+        # An upgrade that replaces no pod is not checked.
+        succeed(*self.helm({"upgrade.drainThrottle": "10MB"}), "--wait=hookOnly")
+        assert self.pods() == before, "a pod was replaced"
+        self.bring_back("janus-broker-1")
+
+    def lose_a_broker_during_an_upgrade(self):
+        before = self.pods()
+        # The new pod of broker 3 stays pending until broker 1 is down.
+        succeed("kubectl", "cordon", "node")
+        self.values |= {"brokers.podTemplate.metadata.labels.roll": "interrupted"}
+        succeed(*self.helm({"hooks.podTemplate.spec.nodeName": "node"}), "--wait=hookOnly")
+        old = before["janus-broker-3"]
+        wait_until(lambda: self.pods().get("janus-broker-3", old) != old, "broker 3 is replaced")
+        self.take_down("janus-broker-1")
+        succeed("kubectl", "uncordon", "node")
+        self.wait_for_event("janus-broker-3", "broker 2 cannot stop")
+        assert run(*self.kubectl("wait --for=condition=Ready pod/janus-broker-3 --timeout=10s")).returncode != 0
+        self.load.settle()
+        assert self.pods()["janus-broker-2"] == before["janus-broker-2"], "broker 2 was replaced"
+        self.bring_back("janus-broker-1")
+        succeed(*self.kubectl("rollout status statefulset/janus-broker --timeout=6m"))
+
+    def evict(self):
+        def eviction(pod):
+            body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+            path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}/eviction"
+            return run("kubectl", "create", "--raw", path, "-f", "-", stdin=json.dumps(body))
+
+        before = self.pods()["janus-broker-1"]
+        assert eviction("janus-broker-1").returncode == 0
+        assert "disruption budget" in eviction("janus-broker-3").stderr
+        while self.pods().get("janus-broker-1", before) == before:
+            time.sleep(1)
+
+    def delete_all_pods(self):
+        succeed(*self.kubectl("delete pods -l app.kubernetes.io/name=janus"))
+
+    def lose_volumes(self):
+        pods = ["janus-broker-1", "janus-controller-102"]
+        if self.values["mode"] == "zookeeper":
+            pods.append("janus-zookeeper-1")
+        succeed(*self.kubectl("delete pvc --wait=false " + " ".join(f"data-{pod}" for pod in pods)))
+        succeed(*self.kubectl("delete pods " + " ".join(pods)))
+        if self.values["mode"] == "raft":
+            self.janus("quorum replace 102")
+
+    def scale_up(self):
+        before = self.pods()
+        self.upgrade({"brokers.replicas": 4})
+        assert before.items() <= self.pods().items(), "scaling restarted a pod"
+        self.janus("topics move --balance")
+        assert self.wait_until_healthy()["brokers"][3]["replicas"] > 0
+
+    def cancel_slow_drain(self):
+        self.janus("topics create large --partitions 1")
+        self.janus("topics move large --to 4,1,2")
+        records = "".join(f"{os.urandom(5000).hex()}\n" for _ in range(2000))
+        succeed(*self.kubectl("exec -i janus-broker-2 -- janus produce large"), stdin=records)
+        slow = {"brokers.replicas": 3, "upgrade.drainThrottle": "10KB", "upgrade.drainTimeoutSeconds": 5}
+        self.expect_failed_hook(slow, "outlasted upgrade.drainTimeoutSeconds")
+        described = json.loads(self.janus("topics describe large -o json"))
+        assert sorted(described[0]["partitions"][0]["replicas"]) == [1, 2, 4], described
+        # This needs all four brokers uncordoned.
+        self.janus("topics create wide --partitions 1 --replication-factor 4")
+        self.janus("topics delete wide --yes")
+
+    def scale_down(self):
+        self.upgrade({"brokers.replicas": 3})
+        assert [it["id"] for it in self.wait_until_healthy()["brokers"]] == [1, 2, 3]
+
+    def switch(self):
+        mode = "raft" if self.values["mode"] == "zookeeper" else "zookeeper"
+        if mode == "zookeeper":
+            self.upgrade({"zookeeper.enabled": "true"})
+        self.upgrade({"mode": mode, "zookeeper.enabled": "false"})
+        deployed = json.loads(succeed("helm", "status", "janus", "--namespace", self.namespace, "-o", "json"))
+        assert run("helm", "rollback", "janus", "--namespace", self.namespace).returncode != 0
+        assert "cannot switch the mode" in succeed(*self.kubectl("logs job/janus-pre-rollback"))
+        succeed("helm", "rollback", "janus", str(deployed["version"]), "--namespace", self.namespace, "--wait")
+        assert self.wait_until_healthy()["mode"] == mode
+
+    def uninstall(self):
+        succeed("helm", "uninstall", "janus", "--namespace", self.namespace, "--wait")
+        succeed(*self.kubectl("wait --for=delete pod --all --timeout=180s"))
+
+    def test(self, skipped):
+        steps = (self.install, self.reject_mistakes, self.lose_secret, self.replace_all_pods, self.evict)
+        steps += (self.upgrade_while_a_broker_is_down, self.lose_a_broker_during_an_upgrade, self.delete_all_pods)
+        steps += (self.lose_volumes, self.scale_up, self.cancel_slow_drain, self.scale_down, self.switch, self.switch)
+        for step in (it for it in steps if it.__name__ not in skipped):
+            began = time.monotonic()
+            step()
+            self.wait_until_healthy()
+            wait = self.load.settle()
+            print(f"{self.namespace}: {step.__name__}: {time.monotonic() - began:.0f} s, longest write {wait:.2f} s")
+            assert step != self.replace_all_pods or wait <= UPGRADE_STALL_MAX
+        self.load.finish()
+        self.load.verify()
+        self.uninstall()
+        is_raft = self.values["mode"] == "raft"
+        self.expect_rejection({"security.enabled": json.dumps(is_raft)}, "cannot be changed")
+        self.expect_rejection({"mode": "zookeeper" if is_raft else "raft"}, "install with that mode")
+        self.upgrade({})
+        self.wait_until_healthy()
+        self.load.config = self.client(f"{NODE}:31091")
+        self.load.verify()
+        print(f"{self.namespace}: all {self.load.sent} records are stored, also after a reinstallation")
+        self.uninstall()
+
+    def save_logs(self):
+        pods = run(*self.kubectl("get pods -o name")).stdout.split()
+        for pod in pods:
+            log = run(*self.kubectl(f"logs {pod}")).stdout + run(*self.kubectl(f"describe {pod}")).stdout
+            (self.state / "log" / f"{pod.removeprefix('pod/')}.log").write_text(log)
+        print(run(*self.kubectl("get pods")).stdout, f"the logs are in {self.state / 'log'}", sep="")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("home", type=Path)
+    parser.add_argument("binaries", type=Path)
+    parser.add_argument("--mode", choices=("raft", "zookeeper"), action="append")
+    parser.add_argument("--skip", nargs="+", default=(), metavar="STEP", help="steps to leave out, such as evict")
+    options = parser.parse_args()
+    images.load(options.home, options.binaries)
+    retry("kubectl", "wait", "--for=condition=Ready", "node/node")
+    rendering.test(CHART)
+    create_volumes()
+    for mode in options.mode or ("raft", "zookeeper"):
+        release = Release(mode, options.home / "state")
+        try:
+            release.test(options.skip)
+        except BaseException:
+            release.save_logs()
+            raise
+
+
+if __name__ == "__main__":
+    main()

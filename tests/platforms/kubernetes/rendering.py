@@ -1,0 +1,93 @@
+"""Checks the manifests for the values that the one-node cluster cannot exercise."""
+
+import json
+import subprocess
+from pathlib import Path
+
+
+def run(command, stdin):
+    return subprocess.run(command, input=stdin, capture_output=True, text=True, check=False, timeout=120)
+
+
+def template(chart, values):
+    return run(("helm", "template", "janus", chart, "--values", "-"), json.dumps(values))
+
+
+def render(chart, values):
+    """The specs by kind and name. kubectl converts the YAML."""
+    rendered = template(chart, values)
+    assert rendered.returncode == 0, rendered.stderr
+    converted = run(("kubectl", "label", "--local", "-f", "-", "a=b", "-o", r'jsonpath={@}{"\n"}'), rendered.stdout)
+    assert converted.returncode == 0, converted.stderr
+    manifests = map(json.loads, converted.stdout.splitlines())
+    return {(it["kind"], it["metadata"]["name"]): it.get("spec") for it in manifests}
+
+
+def pod_templates(chart):
+    digest, mount = "sha256:" + "0" * 64, {"name": "tmp", "mountPath": "/var/tmp"}
+    container = {"name": "broker", "volumeMounts": [mount], "securityContext": {"readOnlyRootFilesystem": False}}
+    values = {
+        "image": {"digest": digest},
+        "platformAssignsUser": True,
+        "podTemplate": {"spec": {"priorityClassName": "all", "volumes": [{"name": "extra", "emptyDir": {}}]}},
+        "brokers": {"podTemplate": {"spec": {"priorityClassName": "own", "containers": [container]}}},
+    }
+    pods = {name: it["template"]["spec"] for (_, name), it in render(chart, values).items() if "template" in (it or {})}
+    priorities = {name: it["priorityClassName"] for name, it in pods.items()}
+    assert priorities == {"janus-broker": "own", "janus-controller": "all", "janus-pre-rollback": "all"}, priorities
+    for pod in pods.values():
+        assert [it["name"] for it in pod["volumes"]] == ["tmp", "chart", "secrets", "extra"], pod
+        assert not {"runAsUser", "runAsGroup", "fsGroup"} & set(pod["securityContext"]), pod
+        assert all(it["image"].endswith(f"@{digest}") for it in pod["containers"]), pod
+    broker = pods["janus-broker"]["containers"][0]
+    assert {"/tmp", "/var/tmp", "/var/lib/janus"} < {it["mountPath"] for it in broker["volumeMounts"]}, broker
+    assert broker["securityContext"]["capabilities"] and not broker["securityContext"]["readOnlyRootFilesystem"], broker
+
+
+def optional_resources(chart):
+    assert not {"PodMonitor", "NetworkPolicy", "Certificate"} & {kind for kind, _ in render(chart, {})}
+    clients, ranges = [{"podSelector": {"matchLabels": {"app": "shop"}}}], ["192.0.2.0/24"]
+    values = {
+        "podMonitor": {"enabled": True},
+        "networkPolicy": {"enabled": True, "clients": clients},
+        "security": {"enabled": True, "tlsSecret": "issued", "issuerRef": {"name": "ca"}},
+        "external": {"enabled": True, "type": "LoadBalancer", "host": "b{id}.example.com", "sourceRanges": ranges},
+    }
+    specs = render(chart, values)
+    tls = specs["PodMonitor", "janus"]["podMetricsEndpoints"][0]["tlsConfig"]
+    certificate = specs["Certificate", "janus"]
+    assert tls["ca"]["secret"]["name"] == certificate["secretName"] == "issued", tls
+    assert {tls["serverName"], "b3.example.com"} < set(certificate["dnsNames"]), certificate
+    assert specs["Service", "janus-broker-1-external"]["loadBalancerSourceRanges"] == ranges
+    opened = {it["ports"][0]["port"]: it.get("from") for it in specs["NetworkPolicy", "janus"]["ingress"][1:]}
+    assert opened == {9092: clients, 9404: None, 9095: None}, opened
+
+
+def metric_relabelings(chart):
+    def endpoint(**values):
+        specs = render(chart, {"podMonitor": {"enabled": True} | values})
+        return specs["PodMonitor", "janus"]["podMetricsEndpoints"][0]
+
+    assert "metricRelabelings" not in endpoint()
+    [rule] = endpoint(kafkaExporterRules=True)["metricRelabelings"]
+    scrape_config = (Path(__file__).resolve().parents[3] / "deploy/prometheus/prometheus.yml").read_text()
+    assert all(f"{key}: {rule[key]}\n" in scrape_config for key in ("regex", "replacement")), rule
+
+
+def invalid_values(chart):
+    for values, reason in (
+        ({"podTemplate": {"priorityClassName": "high"}}, "priorityClassName"),
+        ({"podTemplate": {"metadata": {"labels": {"app.kubernetes.io/name": "x"}}}}, "the chart sets the label"),
+        ({"podTemplate": {"spec": {"containers": [{"image": "x"}]}}}, "every item of containers needs a name"),
+        ({"security": {"issuerRef": {"name": "ca"}}}, "security.issuerRef needs"),
+        ({"external": {"enabled": True, "host": "x", "sourceRanges": ["192.0.2.0/24"]}}, "type=LoadBalancer"),
+    ):
+        result = template(chart, values)
+        assert result.returncode != 0 and reason in result.stderr, result.stderr
+
+
+def test(chart):
+    pod_templates(chart)
+    optional_resources(chart)
+    metric_relabelings(chart)
+    invalid_values(chart)

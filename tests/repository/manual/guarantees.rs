@@ -1,0 +1,47 @@
+//! Checks that each documented guarantee names the test that verifies it, and that each documented
+//! exception to the simulation's checks quotes the passage of the manual that allows it.
+
+use std::fs::read_to_string;
+
+use tests::manual::root;
+
+use super::links::files;
+
+/// The last cell of each row of the table whose last column has this heading.
+fn last_column(page: &str, heading: &str) -> Vec<String> {
+    let text = read_to_string(root().join(page)).unwrap();
+    let table = text.lines().skip_while(|it| !it.ends_with(&format!("| {heading} |")));
+    let rows = table.skip(2).take_while(|it| it.starts_with('|'));
+    let cells: Vec<String> = rows.map(|it| it.rsplit('|').nth(1).unwrap().into()).collect();
+    assert!(!cells.is_empty(), "{page} has no column {heading}");
+    cells
+}
+
+#[test]
+fn every_failure_names_a_history_or_a_test() {
+    let tests = files(&root().join("tests/end-to-end"));
+    let tests: String = tests.iter().map(|it| read_to_string(it).unwrap()).collect();
+    for cell in last_column("docs/concepts/guarantees.md", "Checked by") {
+        assert!(cell.contains('`'), "{cell} names nothing");
+        for name in cell.split('`').skip(1).step_by(2) {
+            let history = root().join(format!("tests/simulation/histories/{name}.txt"));
+            assert!(history.exists() || tests.contains(&format!("fn {name}()")), "{name}");
+        }
+    }
+}
+
+#[test]
+fn every_exemption_quotes_the_manual() {
+    for page in ["docs/internals/simulation.md", "docs/internals/simulated-workloads.md"] {
+        for cell in last_column(page, "The manual says") {
+            assert!(cell.contains("[\""), "{cell} quotes nothing");
+            for link in cell.split("[\"").skip(1) {
+                let (quote, target) = link.split_once("\"](").unwrap();
+                let target = target.split(['#', ')']).next().unwrap();
+                let text = read_to_string(root().join(page).with_file_name(target)).unwrap();
+                let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+                assert!(text.contains(quote), "{target} does not say: {quote}");
+            }
+        }
+    }
+}

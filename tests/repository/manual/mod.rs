@@ -1,0 +1,9 @@
+//! Checks of the manual that need no running program. `tests/end-to-end/operations/manual.rs` has the others.
+
+mod compatibility;
+mod configuration;
+mod deployment;
+mod examples;
+mod guarantees;
+mod links;
+mod releases;
